@@ -30,7 +30,7 @@ fn define_os(cluster: &Cluster, n_nodes: usize, export: &str, import: &str) {
 }
 
 pub(crate) fn disk_path(cluster: &Cluster, instance: &str) -> PathBuf {
-    let mut files = cluster.disk_files().into_iter();
+    let mut files = cluster.list_disk_files().into_iter();
     files.find(|path| path.to_string_lossy().contains(instance)).expect("a disk")
 }
 
@@ -99,7 +99,7 @@ fn the_scripts_of_the_os_write_and_read_the_dump() {
     run(&cluster, "backup export -n node2.t --remove-instance -f web1.t").success();
     let imported = run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t");
     assert!(imported.success().contains("from web1.t to web2.t"));
-    assert!(read_disk(&cluster, "web2.t") == data && cluster.disk_files().len() == 1);
+    assert!(read_disk(&cluster, "web2.t") == data && cluster.list_disk_files().len() == 1);
 }
 
 #[test]
@@ -114,7 +114,12 @@ fn private_parameters_are_exported_only_on_request() {
     run(&cluster, "backup export -n node1.t --include-private web1.t").success();
     run(&cluster, "backup import -t file --src-dir web1.t web2.t").success();
     assert!(read_disk(&cluster, "web2.t").starts_with(b"sesame"));
-    assert!(cluster.jobs().iter().all(|job| !cluster.job(job.0).to_string().contains("sesame")));
+    assert!(
+        cluster
+            .list_jobs()
+            .iter()
+            .all(|job| !cluster.query_job(job.0).to_string().contains("sesame"))
+    );
 }
 
 #[test]
@@ -149,7 +154,7 @@ fn a_failed_import_leaves_no_instance() {
     assert!(import().failure(1).contains("is damaged"));
     std::fs::remove_file(dump).expect("removed");
     assert!(import().failure(1).contains("has no dump"));
-    assert_eq!((cluster.instances().len(), cluster.disk_files().len()), (1, 1));
+    assert_eq!((cluster.list_instances().len(), cluster.list_disk_files().len()), (1, 1));
 }
 
 /// Calls `interrupt` while a second export is half written, and returns the export's error message.
@@ -169,7 +174,7 @@ fn interrupt_export(interrupt: fn(&mut Cluster)) -> String {
     interrupt(&mut cluster);
     let message = client.wait().failure(1).to_owned();
     assert_eq!(
-        (list_exports(&cluster).as_str(), cluster.instances().len()),
+        (list_exports(&cluster).as_str(), cluster.list_instances().len()),
         ("node2.t:web1.t\n", 1)
     );
     let mut files =
@@ -192,7 +197,7 @@ fn an_export_whose_script_fails_leaves_the_previous_one() {
 #[test]
 fn an_export_that_is_canceled_leaves_the_previous_one() {
     let message = interrupt_export(|cluster| {
-        let job = cluster.jobs().last().expect("one").0;
+        let job = cluster.list_jobs().last().expect("one").0;
         run(cluster, &format!("job cancel {job}")).success();
     });
     assert!(message.contains("canceled"), "{message}");
@@ -238,12 +243,12 @@ fn an_instance_moves_to_another_cluster() {
     assert!(read_disk(&new, "web1.t") == data);
     let list = "instance list --no-headers --separator=: -o status,be/vcpus,os,pnode";
     assert_eq!(run(&new, list).success(), "running:3:tiny:node2.t\n");
-    assert!(old.instances().is_empty() && old.disk_files().is_empty());
+    assert!(old.list_instances().is_empty() && old.list_disk_files().is_empty());
     run(&new, "backup export --raw --include-private --long-sleep -n node1.t web1.t").success();
     let config = std::fs::read_to_string(export_dir(&new, 1).join("web1.t/config.ini"));
     assert!(config.expect("reads").contains("key = sesame"));
     for cluster in [&old, &new] {
-        let jobs = cluster.jobs().into_iter().map(|(id, _)| cluster.job(id).to_string());
+        let jobs = cluster.list_jobs().into_iter().map(|(id, _)| cluster.query_job(id).to_string());
         let secret = r#""secret":""#;
         let job_details: String =
             jobs.collect::<String>().replace(&format!("{secret}<redacted>"), "");
@@ -272,7 +277,7 @@ fn an_instance_whose_copy_fails_runs_again() {
     let refused = move_to_cluster(&old, &new, "web1.t");
     assert!(refused.failure(1).contains("instance web1.t stays here"));
     assert!(run(&old, "job list").success().matches("INSTANCE_STARTUP").count() == 2);
-    assert!(new.instances().is_empty() && new.disk_files().is_empty());
+    assert!(new.list_instances().is_empty() && new.list_disk_files().is_empty());
 }
 
 #[test]

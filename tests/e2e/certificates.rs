@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::fixture::{Cluster, eventually};
 
 fn ca_certificate(cluster: &Cluster) -> String {
-    let info = cluster.json(&["cluster", "info"]);
+    let info = cluster.run_json(&["cluster", "info"]);
     info["cluster"]["ca_certificate"].as_str().expect("a certificate").to_owned()
 }
 
@@ -35,7 +35,7 @@ fn ca_rotation_reaches_a_node_that_was_down() {
     for file in ["admin.pem", "trust.pem", "endpoint"] {
         std::fs::copy(state_dir.join(file), stolen.join(file)).expect("copied");
     }
-    let pending_token = cluster.token_for_name("node9.t");
+    let pending_token = cluster.issue_token_for_name("node9.t");
 
     cluster.stop(3).success();
     let renewed = cluster.gantry(&["cluster", "renew-crypto", "--new-cluster-certificate", "-f"]);

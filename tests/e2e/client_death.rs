@@ -15,7 +15,7 @@ fn a_job_continues_after_its_client_is_killed() {
     });
     client.kill();
     cluster.gantry(&["job", "wait", &job.to_string()]).success();
-    assert_eq!(cluster.jobs(), [(job, "success".to_owned())]);
+    assert_eq!(cluster.list_jobs(), [(job, "success".to_owned())]);
     cluster.wait_for_status("web1.t", "running");
     cluster.wait_until_unlocked();
 }

@@ -24,7 +24,7 @@ enum Outcome {
 }
 
 /// Runs a command while the daemon is set to crash, and restarts the daemon.
-fn run(cluster: &mut Cluster, args: &[&str]) -> Outcome {
+fn run_with_crash(cluster: &mut Cluster, args: &[&str]) -> Outcome {
     let mut client = cluster.spawn(1, args);
     let first = eventually("the daemon or the command ends", || {
         let died = cluster.has_exited(1);
@@ -92,10 +92,10 @@ fn crash_at_every_commit(
     let mut cluster = Cluster::with_one_node();
     for number in 1..=COMMITS_MAX {
         prepare(&cluster);
-        let n_before = cluster.jobs().len();
+        let n_before = cluster.list_jobs().len();
         cluster.kill(1);
         cluster.start_with(1, &LaunchOptions::crash_at("commit", &format!("{number}:{when}")));
-        let outcome = run(&mut cluster, args);
+        let outcome = run_with_crash(&mut cluster, args);
         match &outcome {
             Outcome::Crashed(output) | Outcome::Survived(output) => {
                 assert_one_successful_job(&cluster, n_before, output);
@@ -113,7 +113,7 @@ fn crash_at_every_commit(
 }
 
 fn remove_if_exists(cluster: &Cluster) {
-    if !cluster.instances().is_empty() {
+    if !cluster.list_instances().is_empty() {
         cluster.gantry(&["instance", "remove", "-f", NAME]).success();
     }
     assert_fake_backends(cluster, 0, 0);
@@ -133,7 +133,7 @@ fn crash_during_create(when: &str) {
 
 fn crash_during_startup(when: &str) {
     let prepare = |cluster: &Cluster| {
-        if cluster.instances().is_empty() {
+        if cluster.list_instances().is_empty() {
             let mut args = Cluster::add_fake_instance_args(NAME);
             args.push("--no-start");
             cluster.gantry(&args).success();
@@ -155,7 +155,7 @@ fn crash_during_remove(when: &str) {
     };
     let args = ["instance", "remove", "-f", "--shutdown-timeout", "1", NAME];
     crash_at_every_commit(when, &args, prepare, |cluster| {
-        assert_eq!(cluster.instances(), []);
+        assert_eq!(cluster.list_instances(), []);
         assert_fake_backends(cluster, 0, 0);
     });
 }
@@ -198,7 +198,7 @@ fn crash_with_real_guest(number: u64, when: &str) {
     cluster.start_with(1, &LaunchOptions::crash_at("commit", &format!("{number}:{when}")));
     let args = cluster.add_instance_args(1, NAME, &[]);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    match run(&mut cluster, &args) {
+    match run_with_crash(&mut cluster, &args) {
         Outcome::Crashed(output) => assert_one_successful_job(&cluster, 0, &output),
         Outcome::Survived(output) => panic!("no commit {number}: {output}"),
     }
@@ -206,7 +206,7 @@ fn crash_with_real_guest(number: u64, when: &str) {
     cluster.wait_for_qemu(1);
     eventually("the guest is up", || (cluster.n_boots() > 0).then_some(()));
     assert_eq!(cluster.n_boots(), 1, "the guest was booted again");
-    assert_eq!(cluster.disk_files().len(), 1, "{:?}", cluster.disk_files());
+    assert_eq!(cluster.list_disk_files().len(), 1, "{:?}", cluster.list_disk_files());
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn a_guest_boots_from_its_disk_after_it_was_changed_and_renamed() {
         run(&cluster, &format!("instance {line}")).success();
     }
     assert_eq!(list_fields(&cluster, "instance", "name,oper_ram,disk.sizes"), "db1.t|48|4,8");
-    let files = cluster.disk_files();
+    let files = cluster.list_disk_files();
     assert!(
         files.iter().all(|file| file.starts_with(cluster.disk_dir().join("db1.t"))),
         "{files:?}"
@@ -59,7 +59,7 @@ fn a_guest_boots_from_its_disk_after_it_was_changed_and_renamed() {
     for line in ["shutdown --timeout 0 db1", "modify --disk 1:remove db1"] {
         run(&cluster, &format!("instance {line}")).success();
     }
-    assert_eq!(cluster.disk_files().len(), 1);
+    assert_eq!(cluster.list_disk_files().len(), 1);
 }
 
 // covers: C24 C41 C46 Q27
@@ -73,7 +73,7 @@ fn a_drained_queue_refuses_jobs_and_a_filter_holds_them_across_a_restart() {
     let job = run(&cluster, "debug delay --submit --print-jobid 0.001").success().trim().to_owned();
     cluster.kill(1);
     cluster.start(1);
-    assert_eq!(cluster.jobs().last().map(|(_, status)| status.as_str()), Some("queued"));
+    assert_eq!(cluster.list_jobs().last().map(|(_, status)| status.as_str()), Some("queued"));
     run(&cluster, &format!("filter delete {filter}")).success();
     run(&cluster, &format!("job wait {job}")).success();
 }

@@ -6,23 +6,23 @@ use crate::fixture::{Cluster, LaunchOptions, eventually, require_qemu};
 const NAME: &str = "web1.t";
 
 /// Runs a command during which the daemon crashes and is restarted.
-fn crash(cluster: &mut Cluster, args: &[&str]) {
-    let n_jobs = cluster.jobs().len();
+fn run_with_crash(cluster: &mut Cluster, args: &[&str]) {
+    let n_jobs = cluster.list_jobs().len();
     let client = cluster.spawn(1, args);
     let dead = cluster.wait_for_exit(1);
     assert_eq!(dead.signal(), Some(9), "it should have killed itself: {dead}");
     cluster.start(1);
 
     let output = client.wait();
-    let jobs = cluster.jobs();
+    let jobs = cluster.list_jobs();
     assert_eq!(jobs.len(), n_jobs + 1, "one command is one job: {jobs:?}");
     let (id, status) = jobs.last().expect("a job");
-    assert_eq!(status, "success", "{}\n{output}", cluster.job(*id));
+    assert_eq!(status, "success", "{}\n{output}", cluster.query_job(*id));
     output.success();
-    let end = cluster.job(*id)["end_us"].clone();
+    let end = cluster.query_job(*id)["end_us"].clone();
     cluster.wait_until_unlocked();
-    assert_eq!(cluster.job(*id)["end_us"], end, "the job ended only once");
-    assert!(cluster.qemus(1).len() <= 1, "a guest runs twice");
+    assert_eq!(cluster.query_job(*id)["end_us"], end, "the job ended only once");
+    assert!(cluster.find_qemu_processes(1).len() <= 1, "a guest runs twice");
 }
 
 fn assert_runs_once(cluster: &Cluster) {
@@ -30,7 +30,7 @@ fn assert_runs_once(cluster: &Cluster) {
     let qemu = cluster.wait_for_qemu(1);
     eventually("the guest is up", || (cluster.n_boots() > 0).then_some(()));
     assert_eq!(cluster.n_boots(), 1, "the guest was booted again");
-    let files = cluster.disk_files();
+    let files = cluster.list_disk_files();
     assert_eq!(files.len(), 1, "{files:?}");
     let disk = files.first().expect("one").display().to_string();
     assert!(disk.ends_with(".file.disk0"), "incomplete disk: {disk}");
@@ -42,7 +42,7 @@ fn create(call: &str, failpoint: &str) {
     let mut cluster = Cluster::create();
     cluster.start_with(1, &LaunchOptions::crash_at(call, failpoint));
     let args = cluster.add_instance_args(1, NAME, &[]);
-    crash(&mut cluster, &args.iter().map(String::as_str).collect::<Vec<_>>());
+    run_with_crash(&mut cluster, &args.iter().map(String::as_str).collect::<Vec<_>>());
     assert_runs_once(&cluster);
 }
 
@@ -51,7 +51,7 @@ fn startup(call: &str, failpoint: &str) {
     let mut cluster = Cluster::create();
     cluster.start_with(1, &LaunchOptions::crash_at(call, failpoint));
     cluster.add_instance(NAME, &["--no-start"]).success();
-    crash(&mut cluster, &["instance", "startup", NAME]);
+    run_with_crash(&mut cluster, &["instance", "startup", NAME]);
     assert_runs_once(&cluster);
 }
 
@@ -61,7 +61,7 @@ fn remove(call: &str, failpoint: &str) {
     cluster.start_with(1, &LaunchOptions::crash_at(call, failpoint));
     cluster.add_instance(NAME, &[]).success();
     cluster.wait_for_qemu(1);
-    crash(&mut cluster, &["instance", "remove", "-f", "--shutdown-timeout", "5", NAME]);
+    run_with_crash(&mut cluster, &["instance", "remove", "-f", "--shutdown-timeout", "5", NAME]);
     cluster.assert_nothing_left();
 }
 
@@ -71,9 +71,9 @@ fn grow(call: &str, failpoint: &str) {
     let mut cluster = Cluster::create();
     cluster.start_with(1, &LaunchOptions::crash_at(call, failpoint));
     cluster.add_instance(NAME, &[]).success();
-    crash(&mut cluster, &["instance", "grow-disk", NAME, "0", "4m"]);
+    run_with_crash(&mut cluster, &["instance", "grow-disk", NAME, "0", "4m"]);
     assert_runs_once(&cluster);
-    let disk = cluster.disk_files().pop_last().expect("one");
+    let disk = cluster.list_disk_files().pop_last().expect("one");
     assert_eq!(std::fs::metadata(disk).expect("exists").len(), 8 << 20, "the disk grew only once");
 }
 

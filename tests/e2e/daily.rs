@@ -138,7 +138,7 @@ fn the_configuration_before_a_change_is_shown_even_after_a_restart() {
     let mut cluster = Cluster::with_one_node();
     add_instance(&cluster, 1, "a", "");
     run(&cluster, "instance modify -B vcpus=2 --reason ticket-7 a").success();
-    let history = cluster.json(&["history", "a"]);
+    let history = cluster.run_json(&["history", "a"]);
     let changes =
         history["events"].as_array().expect("a list").iter().map(|event| &event["what"]["change"]);
     let change =
@@ -161,7 +161,7 @@ fn the_configuration_before_a_change_is_shown_even_after_a_restart() {
 fn a_change_without_a_job_is_announced_as_such() {
     let cluster = Cluster::with_one_node();
     run(&cluster, "cluster watcher pause 1h").success();
-    let history = cluster.json(&["history", "-n", "1", "cluster"]);
+    let history = cluster.run_json(&["history", "-n", "1", "cluster"]);
     let revision = &history["events"][0]["what"]["change"]["revision"];
     let info = run(&cluster, &format!("cluster info --at {revision}"));
     assert!(info.stderr.contains(", which was not made by a job;"), "{info}");

@@ -24,7 +24,7 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
     let output = Program::start(&test_dir, &args, &[], None).wait();
     let stdout = output.success();
     assert!(stdout.contains("== Done"), "{output}");
-    assert_eq!(test_dir.processes(), [], "the demo leaves processes behind");
+    assert_eq!(test_dir.find_processes(), [], "the demo leaves processes behind");
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn demo_with_keep_prints_a_login_and_a_command_to_stop_it() {
     // `rm` may meet a daemon that is still removing its own files.
     run(&["/bin/sh", "-c", &format!("{}; true", value("End it:"))]);
     eventually("all processes of the demo have exited", || {
-        test_dir.processes().is_empty().then_some(())
+        test_dir.find_processes().is_empty().then_some(())
     });
 }
 

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::FileExt as _;
 
-use gantry_lab::{DiskModel, Shell, setting};
+use gantry_lab::{DiskModel, Shell, number_from_env};
 
 use crate::backup::{disk_path, read_disk};
 use crate::fixture::{Cluster, GANTRY, path_str};
@@ -21,8 +21,8 @@ fn random_operations_keep_every_byte() {
     let shell = Shell::new("host", &["env", &programs, &state, "bash", "-c"]);
 
     let nodes = [("node1.t", &shell), ("node2.t", &shell)];
-    let mut model = DiskModel::new(nodes, &["file", "sharedfile"], setting("SEED", 1));
-    for _ in 0..setting("ROUNDS", 2) {
+    let mut model = DiskModel::new(nodes, &["file", "sharedfile"], number_from_env("SEED", 1));
+    for _ in 0..number_from_env("ROUNDS", 2) {
         model.run_round();
     }
 }
@@ -51,13 +51,14 @@ fn a_template_has_all_of_a_disk_that_is_larger_than_recorded() {
 
 /// Marks the end of each disk, reinstalls, and counts the marks that are left.
 fn count_kept_disks(cluster: &Cluster, command: &str) -> usize {
-    for file in cluster.disk_files() {
+    for file in cluster.list_disk_files() {
         let mut bytes = std::fs::read(&file).expect("a disk");
         bytes.splice(bytes.len() - 3.., *b"old");
         std::fs::write(file, bytes).expect("written");
     }
     crate::backup::run(cluster, command);
-    let disks = cluster.disk_files().into_iter().map(|file| std::fs::read(file).expect("a disk"));
+    let disks =
+        cluster.list_disk_files().into_iter().map(|file| std::fs::read(file).expect("a disk"));
     disks.filter(|bytes| bytes.ends_with(b"old")).count()
 }
 
@@ -76,6 +77,6 @@ fn a_reinstallation_wipes_other_disks_only_on_request_and_none_if_it_is_refused(
 fn a_reinstallation_wipes_the_tpm_and_the_uefi_variables() {
     let cluster = Cluster::with_one_node();
     cluster.add_instance("web1.t", &["--no-start", "-H", "kvm:firmware=uefi,tpm=true"]).success();
-    assert_eq!(cluster.disk_files().len(), 3);
+    assert_eq!(cluster.list_disk_files().len(), 3);
     assert_eq!(count_kept_disks(&cluster, "instance reinstall -f web1.t"), 0);
 }

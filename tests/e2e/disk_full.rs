@@ -55,7 +55,7 @@ fn a_full_file_system_refuses_an_instance_and_nothing_is_left() {
     let refused = add("web2.t");
     let text = refused.failure(1);
     assert!(text.contains("not enough space") && text.contains("needed 8 MiB"), "{refused}");
-    assert_eq!(cluster.instances().len(), 1);
+    assert_eq!(cluster.list_instances().len(), 1);
     let inside = format!("/proc/{}/root{}", cluster.daemon_pid(1), disks.display());
     let n_entries = std::fs::read_dir(&inside).expect("the daemon's view").count();
     assert_eq!(n_entries, 1, "only the first instance has a directory");
@@ -86,7 +86,7 @@ fn disks_are_rolled_back_if_the_file_system_fills_up_during_creation() {
     let inside = format!("/proc/{}/root{}", cluster.daemon_pid(1), disks.display());
     let n_entries = std::fs::read_dir(inside).expect("the daemon's view").count();
     assert_eq!(n_entries, 0, "half of an instance was left");
-    assert_eq!(cluster.instances(), []);
+    assert_eq!(cluster.list_instances(), []);
     cluster.wait_until_unlocked();
     // The rollback has freed the inodes, so one disk fits.
     add("web2.t", &["0:size=4M"]).success();
@@ -172,7 +172,7 @@ fn a_log_on_a_full_file_system_continues_with_its_reserve_and_loses_no_job() {
     std::fs::remove_file(&filler).expect("the filler");
     let wait_for_success = |cluster: &Cluster| {
         eventually("every job that was acknowledged succeeds", || {
-            let jobs = cluster.jobs();
+            let jobs = cluster.list_jobs();
             let n_successful = jobs.iter().filter(|(_, status)| status == "success").count();
             (jobs.len() == n_successful
                 && (n_acknowledged..=n_acknowledged + n_refused).contains(&n_successful))
@@ -195,7 +195,7 @@ fn a_log_that_temporarily_cannot_grow_refuses_jobs_and_then_accepts_them_again()
     for _ in 0..3 {
         cluster.gantry(&["debug", "delay", "0.01"]).success();
     }
-    let before = cluster.jobs();
+    let before = cluster.list_jobs();
     limit_file_size(&cluster, cluster.daemon_pid(1), "1");
     let refused = cluster.gantry(&["debug", "delay", "--submit", "--print-jobid", "0.01"]);
     let text = refused.failure(1);
@@ -206,7 +206,7 @@ fn a_log_that_temporarily_cannot_grow_refuses_jobs_and_then_accepts_them_again()
     eventually("the same daemon accepts jobs again", || {
         (cluster.gantry(&["debug", "delay", "0.01"]).code() == Some(0)).then_some(())
     });
-    assert_eq!(cluster.jobs()[..before.len()], before[..]);
+    assert_eq!(cluster.list_jobs()[..before.len()], before[..]);
     cluster.wait_until_unlocked();
 }
 

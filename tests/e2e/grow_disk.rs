@@ -12,7 +12,7 @@ const SIZES_IMAGE: &[u8] = include_bytes!("../../hv/guest/sizes.img");
 fn cluster_with_guest() -> Cluster {
     let cluster = Cluster::with_one_node();
     // This also allows the other images in the same directory.
-    let tiny = cluster.image();
+    let tiny = cluster.write_guest_image();
     let image = cluster.dir.join("sizes.img");
     std::fs::write(&image, SIZES_IMAGE).expect("the image of the guest");
     let image = format!("os-image={}", tiny.replace("tiny.img", "sizes.img"));
@@ -23,7 +23,7 @@ fn cluster_with_guest() -> Cluster {
 }
 
 fn disk_bytes(cluster: &Cluster) -> u64 {
-    let files = cluster.disk_files();
+    let files = cluster.list_disk_files();
     assert_eq!(files.len(), 1, "{files:?}");
     std::fs::metadata(files.first().expect("one")).expect("exists").len()
 }

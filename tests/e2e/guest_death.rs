@@ -37,9 +37,9 @@ fn a_guest_that_powers_itself_off_is_user_down() {
     let ended = console.wait();
     ended.success();
     assert!(ended.stderr.contains("is not running any more"), "{ended}");
-    assert_eq!(cluster.qemus(1), []);
+    assert_eq!(cluster.find_qemu_processes(1), []);
     // The status must persist: once QEMU is gone, the guest must not be mistaken for a crashed one.
-    let later = cluster.instances();
+    let later = cluster.list_instances();
     assert_eq!(later, [(NAME.to_owned(), "USER_down".to_owned())]);
     cluster.gantry(&["instance", "startup", NAME]).success();
     cluster.wait_for_status(NAME, "running");

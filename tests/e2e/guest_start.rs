@@ -16,7 +16,7 @@ fn allow_program(cluster: &Cluster, program: &str) -> String {
 }
 
 /// Installs a script as a replacement for QEMU. Returns the hypervisor parameter that selects it.
-fn fake_qemu(cluster: &Cluster, script: &str) -> String {
+fn install_fake_qemu(cluster: &Cluster, script: &str) -> String {
     let path = cluster.dir.join("qemu.sh");
     std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("the script");
     let executable = std::fs::Permissions::from_mode(0o755);
@@ -29,14 +29,14 @@ fn fake_qemu(cluster: &Cluster, script: &str) -> String {
 fn assert_kept_without_a_guest(cluster: &Cluster) {
     cluster.gantry(&["cluster", "watcher", "pause", "1h"]).success();
     cluster.wait_for_status(NAME, "ERROR_down");
-    assert_eq!(cluster.qemus(1), []);
+    assert_eq!(cluster.find_qemu_processes(1), []);
     cluster.gantry(&["instance", "remove", "-f", NAME]).success();
     cluster.assert_nothing_left();
 }
 
 /// Asserts that the node's check has failed before anything was created.
 fn assert_refused_before_creation(cluster: &Cluster) {
-    assert_eq!(cluster.instances(), []);
+    assert_eq!(cluster.list_instances(), []);
     cluster.assert_nothing_left();
 }
 
@@ -57,7 +57,7 @@ fn the_error_for_a_missing_qemu_names_the_package() {
 #[ignore = "needs QEMU"]
 fn the_error_quotes_a_qemu_that_does_not_run_at_all() {
     let cluster = Cluster::with_one_node();
-    let qemu = fake_qemu(&cluster, "echo 'no such luck' >&2; exit 1");
+    let qemu = install_fake_qemu(&cluster, "echo 'no such luck' >&2; exit 1");
     let refused = cluster.add_instance(NAME, &["-H", &qemu]);
     let text = refused.failure(1);
     assert!(text.contains("no such luck"), "{refused}");
@@ -70,7 +70,7 @@ fn the_error_quotes_a_qemu_that_dies_when_a_guest_starts() {
     let cluster = Cluster::with_one_node();
     let script = "case \"$1\" in --version) echo 'QEMU emulator version 7.2.0';; \
                   -name) echo 'could not set up the machine' >&2; exit 1;; esac";
-    let qemu = fake_qemu(&cluster, script);
+    let qemu = install_fake_qemu(&cluster, script);
     let refused = cluster.add_instance(NAME, &["-H", &qemu]);
     let text = refused.failure(1);
     assert!(text.contains("could not set up the machine"), "{refused}");
@@ -90,7 +90,7 @@ fn a_guest_that_ignores_the_power_button_is_killed_with_a_message() {
     let stdout = stopped.success();
     assert!(stdout.contains("killed"), "{stopped}");
     cluster.wait_for_status(NAME, "ADMIN_down");
-    assert_eq!(cluster.qemus(1), []);
+    assert_eq!(cluster.find_qemu_processes(1), []);
 }
 
 // covers: C76 H53 H134
@@ -117,7 +117,7 @@ fn a_guest_gets_no_file_that_the_node_does_not_allow() {
     let refused = cluster.gantry(&[&args[..], &extra_args[..]].concat());
     let text = refused.failure(1);
     assert!(text.contains("/etc/hostname") && text.contains("image-paths"), "{refused}");
-    assert_eq!(cluster.instances(), []);
+    assert_eq!(cluster.list_instances(), []);
     let refused = cluster.add_instance(NAME, &["-H", "kvm:cdrom_image_path=/etc/hostname"]);
     let text = refused.failure(1);
     assert!(text.contains("cdrom_image_path") && text.contains("image-paths"), "{refused}");

@@ -11,7 +11,7 @@ use crate::fixture::{Cluster, Output, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start -H fake --no-nics";
 
-/// The SHA-256 of [`image`].
+/// The SHA-256 of [`write_guest_image`].
 const CHECKSUM: &str = "1f7f0667ec77efa26668da84b53cee3df8b64dd70902d95d395680b28131a3d4";
 
 const ETAG: &str = "\"v1\"";
@@ -80,7 +80,7 @@ fn with_image(n_nodes: usize) -> Cluster {
     cluster
 }
 
-fn stored_files(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
+fn list_stored_files(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(cluster.node(node).state_dir.join("image-store"));
     entries.into_iter().flatten().map(|entry| entry.expect("listed").path()).collect()
 }
@@ -98,18 +98,21 @@ fn write_at(path: &PathBuf, bytes: &[u8], offset: u64) {
 fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
     let cluster = with_image(2);
     assert_eq!(
-        (list_images(&cluster).as_str(), stored_files(&cluster, 2).len()),
+        (list_images(&cluster).as_str(), list_stored_files(&cluster, 2).len()),
         ("tiny:3:node1.t\n", 0)
     );
     run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
     assert!(read_disk(&cluster, "web1.t").starts_with(&image()));
     assert_eq!(list_images(&cluster), "tiny:3:node1.t,node2.t\n");
     assert!(
-        stored_files(&cluster, 2)[0].metadata().expect("there").blocks() * 512 < 2 << 20,
+        list_stored_files(&cluster, 2)[0].metadata().expect("there").blocks() * 512 < 2 << 20,
         "holes"
     );
     run(&cluster, "image remove -f tiny").success();
-    assert_eq!([stored_files(&cluster, 1), stored_files(&cluster, 2)].concat(), [] as [PathBuf; 0]);
+    assert_eq!(
+        [list_stored_files(&cluster, 1), list_stored_files(&cluster, 2)].concat(),
+        [] as [PathBuf; 0]
+    );
     run(&cluster, "instance startup web1.t").success();
 }
 
@@ -161,7 +164,7 @@ fn a_compressed_qcow2_image_is_converted() {
     let paths = cluster.node(1).state_dir.join("image-paths");
     std::fs::write(paths, cluster.dir.join("").display().to_string()).expect("written");
     run(&cluster, &format!("image add {}.qcow2.xz", raw.display())).success();
-    let stored = stored_files(&cluster, 1);
+    let stored = list_stored_files(&cluster, 1);
     assert!(stored.len() == 1 && std::fs::read(&stored[0]).expect("read") == image());
 }
 
@@ -179,7 +182,10 @@ fn a_wrong_checksum_or_a_truncated_download_leaves_nothing() {
             run(&cluster, &format!("job watch {job}")).failure(1).contains(message),
             "{message}"
         );
-        assert_eq!((list_images(&cluster), stored_files(&cluster, 1)), (String::new(), Vec::new()));
+        assert_eq!(
+            (list_images(&cluster), list_stored_files(&cluster, 1)),
+            (String::new(), Vec::new())
+        );
     }
 }
 
@@ -200,7 +206,7 @@ fn a_broken_download_is_resumed() {
         .expect("sent");
     client.write_all(&image[first..]).expect("sent");
     run(&cluster, &format!("job watch {job}")).success();
-    assert!(std::fs::read(&stored_files(&cluster, 1)[0]).expect("read") == image);
+    assert!(std::fs::read(&list_stored_files(&cluster, 1)[0]).expect("read") == image);
 }
 
 #[test]
@@ -214,9 +220,9 @@ fn a_slow_download_reports_its_progress_and_can_be_canceled() {
     // The result depends on whether a progress report arrives in between.
     let _answer = run(&cluster, &format!("job cancel {job}"));
     run(&cluster, &format!("job watch {job}")).failure(1);
-    assert_eq!(cluster.jobs().last().expect("one").1, "canceled");
+    assert_eq!(cluster.list_jobs().last().expect("one").1, "canceled");
     assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "the transfer has ended");
-    assert_eq!(stored_files(&cluster, 1), [] as [PathBuf; 0]);
+    assert_eq!(list_stored_files(&cluster, 1), [] as [PathBuf; 0]);
 }
 
 #[test]
@@ -232,7 +238,7 @@ fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
     run(&cluster, &format!("job cancel {job}")).success();
     run(&cluster, &format!("job watch {job}")).failure(1);
     assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "the transfer has ended");
-    assert!(cluster.disk_files().is_empty() && stored_files(&cluster, 1).is_empty());
+    assert!(cluster.list_disk_files().is_empty() && list_stored_files(&cluster, 1).is_empty());
 }
 
 #[test]
@@ -246,7 +252,7 @@ fn a_download_restarts_after_a_crash_of_its_daemon() {
     server.send(image().len());
     run(&cluster, &format!("job watch {job}")).success();
     assert_eq!(
-        (list_images(&cluster).as_str(), stored_files(&cluster, 1).len()),
+        (list_images(&cluster).as_str(), list_stored_files(&cluster, 1).len()),
         ("tiny:3:node1.t\n", 1)
     );
 }
@@ -257,11 +263,11 @@ fn a_damaged_copy_does_not_spread() {
     run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
     let on_third = format!("{ADD} -o image:tiny -n node3.t web2.t");
     for node in [1, 2] {
-        write_at(&stored_files(&cluster, node)[0], b"x", 0);
+        write_at(&list_stored_files(&cluster, node)[0], b"x", 0);
     }
     assert!(run(&cluster, &on_third).failure(1).contains("the checksum differs"));
-    assert_eq!(stored_files(&cluster, 3), [] as [PathBuf; 0]);
-    write_at(&stored_files(&cluster, 2)[0], &[0], 0);
+    assert_eq!(list_stored_files(&cluster, 3), [] as [PathBuf; 0]);
+    write_at(&list_stored_files(&cluster, 2)[0], &[0], 0);
     run(&cluster, &on_third).success();
     assert!(read_disk(&cluster, "web2.t").starts_with(&image()));
 }
@@ -291,7 +297,7 @@ fn a_cloud_guest_is_exported_and_imported_without_its_image() {
 #[test]
 fn turning_cloud_init_on_later_warns_and_a_copy_without_the_image_lacks_it() {
     let cluster = Cluster::with_one_node();
-    run(&cluster, &format!("{ADD} --image {} web1.t", cluster.image())).success();
+    run(&cluster, &format!("{ADD} --image {} web1.t", cluster.write_guest_image())).success();
     let modified = run(&cluster, "instance modify -O user=ann web1.t");
     assert!(modified.success().contains("new ssh host keys"), "{modified}");
     run(&cluster, "instance add --like web1.t --no-install web2.t").success();
@@ -309,7 +315,7 @@ fn reinstall_from_server(n_bytes: usize) -> (Cluster, Output) {
     // A second download would fail.
     drop(server);
     let finished = client.wait();
-    assert_eq!(stored_files(&cluster, 1), [] as [PathBuf; 0]);
+    assert_eq!(list_stored_files(&cluster, 1), [] as [PathBuf; 0]);
     (cluster, finished)
 }
 

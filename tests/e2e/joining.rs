@@ -10,7 +10,7 @@ use crate::fixture::{Cluster, eventually};
 fn a_token_is_only_sent_to_the_nodes_that_it_names() {
     let mut cluster = Cluster::with_nodes(2);
     let joiner = cluster.allocate_node();
-    let text = cluster.token_for(joiner);
+    let text = cluster.issue_token(joiner);
     let token: JoinToken = text.parse().expect("a token");
     let addr = cluster.node(2).address.parse().expect("an address");
     let endpoints =
@@ -27,7 +27,7 @@ fn a_token_stays_valid_after_the_master_that_issued_it_dies() {
     let old = cluster.wait_for_master(1, 2);
     let others = cluster.nodes_except(old);
     let joiner = cluster.allocate_node();
-    let token = cluster.token_for(joiner);
+    let token = cluster.issue_token(joiner);
     cluster.kill(old);
     assert_ne!(cluster.wait_for_master(others[0], others[1]), old);
     cluster.join(joiner, &token).success();

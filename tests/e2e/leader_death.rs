@@ -86,7 +86,7 @@ fn kill_under_load(seed: u64) {
     assert_eq!(expected.len(), N_DELAYS + N_INSTANCES, "seed {seed}: a job ID was used twice");
     let is_final = |status: &str| ["success", "error", "canceled"].contains(&status);
     let jobs = eventually("every job ends", || {
-        let jobs = cluster.jobs();
+        let jobs = cluster.list_jobs();
         jobs.iter().all(|(_, status)| is_final(status)).then_some(jobs)
     });
     let actual: BTreeSet<u64> = jobs.iter().map(|(id, _)| *id).collect();
@@ -94,7 +94,7 @@ fn kill_under_load(seed: u64) {
     let failed: Vec<_> = jobs.iter().filter(|(_, status)| status != "success").collect();
     assert!(failed.is_empty(), "seed {seed}: {failed:?}");
     eventually("all instances run", || {
-        let instances = cluster.instances();
+        let instances = cluster.list_instances();
         let n_running = instances.iter().filter(|(_, status)| status == "running").count();
         (n_running == N_INSTANCES && instances.len() == N_INSTANCES).then_some(())
     });

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use crate::console;
 use crate::fixture::{Cluster, LaunchOptions, Output, eventually, require_qemu};
 
-const WRITER: &[u8] = include_bytes!("../../hv/guest/writer.img");
+const WRITER_IMAGE: &[u8] = include_bytes!("../../hv/guest/writer.img");
 
 /// The number of blocks that the guest cycles through. It has checked all of them after this many
 /// writes.
-const BLOCKS: u64 = 256;
+const N_BLOCKS: u64 = 256;
 
 const SECOND_DISK_BYTES: u64 = 8 << 20;
 
@@ -28,8 +28,8 @@ fn run(cluster: &Cluster, line: &str) -> Output {
 fn with_writer() -> Cluster {
     require_qemu();
     let cluster = Cluster::with_nodes(3);
-    let image = Path::new(&cluster.image()).with_file_name("writer.img");
-    std::fs::write(&image, WRITER).expect("the image");
+    let image = Path::new(&cluster.write_guest_image()).with_file_name("writer.img");
+    std::fs::write(&image, WRITER_IMAGE).expect("the image");
     let add = "instance add -n node2.t --no-nics -t file --disk 0:size=4M --disk 1:size=8M";
     let guest = format!("-H kvm -B memory=32 --image {}", image.display());
     run(&cluster, &format!("{add} {guest} web1.t")).success();
@@ -44,7 +44,7 @@ fn parse_numbers(text: &str, prefix: &str) -> Vec<u64> {
 }
 
 /// The number of the last block that the guest has written to its first disk.
-fn last_block(cluster: &Cluster) -> u64 {
+fn read_last_block(cluster: &Cluster) -> u64 {
     let ids = run(cluster, "instance list --no-headers -o disk.logical_ids web1.t");
     let path = ids.success().split(['\'', ',']).find(|part| part.starts_with('/'));
     let bytes = std::fs::read(path.expect("a path")).expect("the disk");
@@ -58,14 +58,14 @@ fn last_block(cluster: &Cluster) -> u64 {
 /// Asserts that the guest cycles through all its blocks on the configured disk. Returns the last
 /// acknowledged block.
 fn assert_writes(cluster: &Cluster) -> u64 {
-    let from = last_block(cluster);
+    let from = read_last_block(cluster);
     let console = console::open(cluster, 1, "web1.t", "");
     let last = eventually("the guest has checked all blocks", || {
         let stdout = console.stdout();
         assert!(!stdout.contains("LOST"), "{stdout}");
-        parse_numbers(&stdout, "ACK").pop().filter(|last| *last > from + BLOCKS)
+        parse_numbers(&stdout, "ACK").pop().filter(|last| *last > from + N_BLOCKS)
     });
-    assert!(last_block(cluster) >= last);
+    assert!(read_last_block(cluster) >= last);
     last
 }
 
@@ -74,7 +74,7 @@ fn is_second_disk(path: &Path) -> bool {
 }
 
 /// The file into which a node is copying the second disk.
-fn attached_copy(cluster: &Cluster, node: usize, originals: &BTreeSet<PathBuf>) -> PathBuf {
+fn find_attached_copy(cluster: &Cluster, node: usize, originals: &BTreeSet<PathBuf>) -> PathBuf {
     let links = cluster.nodes[node - 1].state_dir.join("run/instance-disks").read_dir();
     links
         .expect("disks are attached")
@@ -88,11 +88,17 @@ fn list_field(cluster: &Cluster, field: &str) -> String {
 }
 
 /// Runs a command while the daemon of `node` crashes once at a failpoint of a node call.
-fn crash(cluster: &mut Cluster, line: &str, node: usize, call: &str, failpoint: &str) -> Output {
+fn run_with_crash(
+    cluster: &mut Cluster,
+    line: &str,
+    node: usize,
+    call: &str,
+    failpoint: &str,
+) -> Output {
     crash_with(cluster, line, node, call, failpoint, |_| {})
 }
 
-/// Like [`crash`], but calls `while_down` before it restarts the daemon.
+/// Like [`run_with_crash`], but calls `while_down` before it restarts the daemon.
 fn crash_with(
     cluster: &mut Cluster,
     line: &str,
@@ -115,16 +121,16 @@ fn crash_with(
 #[ignore = "needs QEMU"]
 fn a_snapshot_of_a_running_guest_is_consistent() {
     let cluster = with_writer();
-    let before = last_block(&cluster);
+    let before = read_last_block(&cluster);
     assert!(run(&cluster, "instance snapshot web1.t").success().contains("snap1"));
-    let after = last_block(&cluster);
+    let after = read_last_block(&cluster);
     assert_writes(&cluster);
     let list = run(&cluster, "instance list-snapshots --no-headers --separator=|");
     assert!(list.success().ends_with("|2|running|ready\n"), "{list}");
     assert!(run(&cluster, "instance revert-snapshot -f web1.t snap1").failure(1).contains("shut"));
     run(&cluster, "instance shutdown --timeout 0 web1.t").success();
     run(&cluster, "instance revert-snapshot -f web1.t snap1").success();
-    let restored = last_block(&cluster);
+    let restored = read_last_block(&cluster);
     assert!((before..=after).contains(&restored), "{before} {restored} {after}");
     run(&cluster, "instance startup web1.t").success();
     console::wait_for_output(
@@ -139,11 +145,17 @@ fn a_snapshot_of_a_running_guest_is_consistent() {
 #[ignore = "needs QEMU"]
 fn a_snapshot_whose_result_is_lost_is_taken_again() {
     let mut cluster = with_writer();
-    crash(&mut cluster, "instance snapshot web1.t a", 2, "instance.snapshot", "after-effect")
-        .success();
-    assert_eq!(cluster.disk_files().len(), 4);
+    run_with_crash(
+        &mut cluster,
+        "instance snapshot web1.t a",
+        2,
+        "instance.snapshot",
+        "after-effect",
+    )
+    .success();
+    assert_eq!(cluster.list_disk_files().len(), 4);
     run(&cluster, "instance remove-snapshot -f web1.t a").success();
-    assert_eq!(cluster.disk_files().len(), 2);
+    assert_eq!(cluster.list_disk_files().len(), 2);
     assert_writes(&cluster);
 }
 
@@ -154,11 +166,11 @@ fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_bac
     let cluster = with_writer();
     let process = cluster.wait_for_qemu(2);
     run(&cluster, CONVERT).success();
-    assert_eq!((cluster.wait_for_qemu(2), cluster.disk_files().len()), (process, 0));
+    assert_eq!((cluster.wait_for_qemu(2), cluster.list_disk_files().len()), (process, 0));
     assert_writes(&cluster);
     run(&cluster, "instance grow-disk web1.t 1 4M").success();
     run(&cluster, "instance modify -f -t file web1.t").success();
-    for file in cluster.disk_files().iter().map(|path| path.metadata().expect("exists")) {
+    for file in cluster.list_disk_files().iter().map(|path| path.metadata().expect("exists")) {
         assert!(std::os::unix::fs::MetadataExt::blocks(&file) * 512 >= file.len(), "is reserved");
     }
     run(&cluster, CONVERT).success();
@@ -170,7 +182,7 @@ fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_bac
 #[ignore = "needs QEMU"]
 fn a_conversion_continues_after_a_crash_of_the_daemon() {
     let mut cluster = with_writer();
-    crash(&mut cluster, CONVERT, 2, "instance.copy-disks", "after-effect").success();
+    run_with_crash(&mut cluster, CONVERT, 2, "instance.copy-disks", "after-effect").success();
     assert_eq!(list_field(&cluster, "disk_template"), "sharedfile");
     assert_writes(&cluster);
 }
@@ -179,9 +191,9 @@ fn a_conversion_continues_after_a_crash_of_the_daemon() {
 #[ignore = "needs QEMU"]
 fn a_guest_keeps_its_template_if_one_byte_of_a_copy_is_wrong() {
     let mut cluster = with_writer();
-    let originals = cluster.disk_files();
+    let originals = cluster.list_disk_files();
     let damage = |cluster: &Cluster| {
-        let copy = OpenOptions::new().write(true).open(attached_copy(cluster, 2, &originals));
+        let copy = OpenOptions::new().write(true).open(find_attached_copy(cluster, 2, &originals));
         copy.and_then(|file| file.write_all_at(&[1], SECOND_DISK_BYTES - 1)).expect("written");
     };
     let output =
@@ -190,7 +202,7 @@ fn a_guest_keeps_its_template_if_one_byte_of_a_copy_is_wrong() {
     let expected =
         format!("the copy of disk 1 differs from the original in the block at byte {last_block}");
     assert!(output.failure(1).contains(&expected), "{}", output.failure(1));
-    assert_eq!(cluster.disk_files(), originals);
+    assert_eq!(cluster.list_disk_files(), originals);
     assert_writes(&cluster);
 }
 
@@ -198,20 +210,20 @@ fn a_guest_keeps_its_template_if_one_byte_of_a_copy_is_wrong() {
 #[ignore = "needs QEMU"]
 fn a_guest_stays_if_the_new_node_does_not_store_what_it_is_sent() {
     let mut cluster = with_writer();
-    let originals = cluster.disk_files();
+    let originals = cluster.list_disk_files();
     let second_disk = originals.iter().find(|path| is_second_disk(path)).expect("exists");
     let second_disk = OpenOptions::new().write(true).open(second_disk);
     second_disk.and_then(|file| file.write_all_at(b"data", 1 << 20)).expect("written");
     // QEMU has opened the copy already, so all its writes succeed and are lost.
     let replace = |cluster: &Cluster| {
-        let copy = attached_copy(cluster, 3, &originals);
+        let copy = find_attached_copy(cluster, 3, &originals);
         std::fs::remove_file(&copy).expect("removed");
         File::create(copy).and_then(|file| file.set_len(SECOND_DISK_BYTES)).expect("created");
     };
     let output = crash_with(&mut cluster, MOVE, 2, "instance.copy-disks", "before-intent", replace);
     let expected = "the copy of disk 1 differs from the original in the block at byte 1048576";
     assert!(output.failure(1).contains(expected), "{}", output.failure(1));
-    assert_eq!((cluster.disk_files(), cluster.qemus(3).len()), (originals, 0));
+    assert_eq!((cluster.list_disk_files(), cluster.find_qemu_processes(3).len()), (originals, 0));
     assert_writes(&cluster);
 }
 
@@ -223,7 +235,10 @@ fn a_running_guest_moves_with_its_disks_and_back() {
     for (node, line) in [(3, MOVE), (2, &MOVE.replace("node3", "node2"))] {
         run(&cluster, line).success();
         cluster.wait_for_qemu(node);
-        assert_eq!((cluster.qemus(5 - node).len(), cluster.disk_files().len()), (0, 2));
+        assert_eq!(
+            (cluster.find_qemu_processes(5 - node).len(), cluster.list_disk_files().len()),
+            (0, 2)
+        );
         assert_writes(&cluster);
     }
 }
@@ -231,9 +246,9 @@ fn a_running_guest_moves_with_its_disks_and_back() {
 /// A crash of either daemon breaks the connection of the disk copy.
 fn assert_move_is_rolled_back(node: usize, call: &str, failpoint: &str) {
     let mut cluster = with_writer();
-    crash(&mut cluster, MOVE, node, call, failpoint).failure(1);
+    run_with_crash(&mut cluster, MOVE, node, call, failpoint).failure(1);
     assert_eq!(list_field(&cluster, "pnode"), "node2.t");
-    assert_eq!((cluster.qemus(3).len(), cluster.disk_files().len()), (0, 2));
+    assert_eq!((cluster.find_qemu_processes(3).len(), cluster.list_disk_files().len()), (0, 2));
     assert_writes(&cluster);
     run(&cluster, "instance reboot --shutdown-timeout 0 web1.t").success();
     run(&cluster, MOVE).success();
@@ -256,7 +271,7 @@ fn a_guest_stays_if_the_new_node_crashes_after_accepting_it() {
 #[ignore = "needs QEMU"]
 fn a_guest_that_belongs_to_the_new_node_continues_there_after_a_crash() {
     let mut cluster = with_writer();
-    crash(&mut cluster, MOVE, 3, "instance.resume", "after-intent").success();
+    run_with_crash(&mut cluster, MOVE, 3, "instance.resume", "after-intent").success();
     assert_eq!(list_field(&cluster, "pnode"), "node3.t");
     assert_writes(&cluster);
 }

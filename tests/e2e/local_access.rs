@@ -126,7 +126,7 @@ fn a_revoked_certificate_is_rejected_and_the_others_stay_valid() {
     let issue = |name: &str| {
         let dir = cluster.dir.join(name).display().to_string();
         let args = ["cluster", "issue-certificate", "--role", "admin", "--out", &dir, name];
-        let id = cluster.json(&args)["id"].as_str().expect("an id").to_owned();
+        let id = cluster.run_json(&args)["id"].as_str().expect("an id").to_owned();
         (dir, id)
     };
     let [(stolen, id), (kept, _)] = ["stolen", "kept"].map(issue);
@@ -144,7 +144,7 @@ fn a_revoked_certificate_is_rejected_and_the_others_stay_valid() {
     let refused = run_remotely(&stolen);
     assert!(refused.failure(1).contains("your certificate was revoked"), "{refused}");
     run_remotely(&kept).success();
-    let node = cluster.json(&["node", "list", "-o", "uuid"]);
+    let node = cluster.run_json(&["node", "list", "-o", "uuid"]);
     let node = node[0]["uuid"].as_str().expect("an id");
     let refused = cluster.gantry(&["cluster", "revoke-certificate", node]);
     assert!(refused.failure(1).contains("renew-crypto"), "{refused}");

@@ -38,7 +38,7 @@ fn a_guest_is_stopped_and_started_locally_and_the_master_learns_of_it() {
 
     cluster.start(1);
     let instances = eventually("the master knows of the local start", || {
-        let info = cluster.json(&["instance", "list", "-o", "status,local_action"]);
+        let info = cluster.run_json(&["instance", "list", "-o", "status,local_action"]);
         let text = info.to_string();
         (text.contains("running") && text.contains("\"start\"")).then_some(info)
     });

@@ -136,7 +136,7 @@ fn an_upgrade_restarts_each_daemon_with_the_installed_program_while_a_job_runs()
     }
     cluster.wait_for_reports();
     let job =
-        cluster.json(&["debug", "delay", "--submit", "--no-locks", "3600"])["job"].to_string();
+        cluster.run_json(&["debug", "delay", "--submit", "--no-locks", "3600"])["job"].to_string();
     std::fs::copy(GANTRY, &new).and_then(|_| std::fs::rename(new, &installed)).expect("replaced");
     let upgraded = cluster.run_line("cluster upgrade -f");
     for node in 1..=3 {

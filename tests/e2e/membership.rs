@@ -6,16 +6,16 @@ use crate::fixture::{Cluster, Program, eventually};
 #[test]
 fn a_node_joins_while_jobs_run_and_leaves_again() {
     let mut cluster = Cluster::with_nodes(3);
-    let n_earlier = cluster.jobs().len();
+    let n_earlier = cluster.list_jobs().len();
     let jobs: Vec<Program> =
         (0..4).map(|_| cluster.spawn(1, &["debug", "delay", "-l", "-n", "node2.t", "2"])).collect();
     // On a busy machine, the first job may end before the last one starts.
     eventually("the jobs have begun", || {
         let has_begun = |(_, status): &(u64, String)| status == "running" || status == "success";
-        (cluster.jobs().into_iter().filter(has_begun).count() == n_earlier + 4).then_some(())
+        (cluster.list_jobs().into_iter().filter(has_begun).count() == n_earlier + 4).then_some(())
     });
     let joiner = cluster.allocate_node();
-    let token = cluster.token_for(joiner);
+    let token = cluster.issue_token(joiner);
     cluster.join(joiner, &token).success();
     cluster.start(joiner);
     cluster.wait_for_reports();
@@ -35,7 +35,7 @@ fn a_node_joins_while_jobs_run_and_leaves_again() {
     let names = cluster.gantry(&["node", "list", "--no-headers", "-o", "name"]);
     assert_eq!(names.success().split_whitespace().count(), 3, "{names}");
     // The state directory can be used again.
-    let token = cluster.token_for(joiner);
+    let token = cluster.issue_token(joiner);
     cluster.join(joiner, &token).success();
     cluster.start(joiner);
     cluster.wait_for_reports();
@@ -72,7 +72,7 @@ fn a_removed_node_deletes_nothing_from_a_shared_directory() {
 fn a_new_cluster_can_use_the_directory_of_a_destroyed_one() {
     let mut cluster = Cluster::with_one_node();
     cluster.gantry(&["debug", "delay", "0.01"]).success();
-    let first = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
+    let first = cluster.run_json(&["cluster", "info"])["cluster"]["uuid"].clone();
     cluster.gantry(&["cluster", "destroy", "--yes-do-it"]).success();
     let orphan = cluster.gantry(&["cluster", "info"]);
     orphan.failure(5);
@@ -80,8 +80,8 @@ fn a_new_cluster_can_use_the_directory_of_a_destroyed_one() {
     cluster.init().success();
     cluster.wait_for_exit(1).success();
     cluster.start(1);
-    let second = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
+    let second = cluster.run_json(&["cluster", "info"])["cluster"]["uuid"].clone();
     assert_ne!(first, second);
-    assert_eq!(cluster.jobs(), []);
+    assert_eq!(cluster.list_jobs(), []);
     cluster.gantry(&["debug", "delay", "0.01"]).success();
 }

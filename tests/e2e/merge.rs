@@ -65,7 +65,7 @@ fn a_guest_boots_from_its_disk_in_the_new_cluster() {
     let expected = [("idle.t", "ADMIN_down"), ("own.t", "running"), ("real.t", "running")];
     let expected = expected.map(|(name, status)| (name.to_owned(), status.to_owned()));
     eventually("the instances have their previous status", || {
-        (clusters.new.instances() == expected).then_some(())
+        (clusters.new.list_instances() == expected).then_some(())
     });
     clusters.old.wait_for_qemu(4);
     clusters.assert_merged();

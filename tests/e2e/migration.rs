@@ -13,11 +13,13 @@ fn with_guest(parameters: impl FnOnce(&Cluster) -> String) -> Cluster {
     let cluster = Cluster::with_nodes(3);
     for node in 2..=3 {
         let list = cluster.node(node).state_dir.join("guest-programs");
-        let text =
-            format!("/usr/bin/qemu-system-x86_64\n{}\n", qemu_without_incoming_serial(&cluster));
+        let text = format!(
+            "/usr/bin/qemu-system-x86_64\n{}\n",
+            write_qemu_without_incoming_serial(&cluster)
+        );
         std::fs::write(list, text).expect("the list of the node");
     }
-    let image = format!("os-image={}", cluster.image());
+    let image = format!("os-image={}", cluster.write_guest_image());
     let args = ["instance", "add", "-n", "node2.t", "--no-nics", "-t", "sharedfile", "-s", "4M"];
     let small = ["-B", "maxmem=32,minmem=32", "-O", &image];
     let parameters = parameters(&cluster);
@@ -29,7 +31,7 @@ fn with_guest(parameters: impl FnOnce(&Cluster) -> String) -> Cluster {
 
 /// Writes a QEMU wrapper that omits the serial port for an incoming migration. QEMU only notices
 /// the mismatch after all memory has been transferred.
-fn qemu_without_incoming_serial(cluster: &Cluster) -> String {
+fn write_qemu_without_incoming_serial(cluster: &Cluster) -> String {
     let path = cluster.dir.join("qemu.sh");
     let script = "#!/bin/sh\n\
         case \"$*\" in *-incoming*) for word; do\n\
@@ -50,7 +52,7 @@ fn migrate(cluster: &Cluster, node: &str) -> Output {
 fn assert_runs_on(cluster: &Cluster, node: usize, other: usize) {
     cluster.wait_for_qemu(node);
     eventually("nothing is left on the other node", || {
-        cluster.qemus(other).is_empty().then_some(())
+        cluster.find_qemu_processes(other).is_empty().then_some(())
     });
     cluster.wait_for_status(NAME, "running");
     let console = console::open(cluster, 1, NAME, "");
@@ -83,8 +85,9 @@ fn a_guest_moves_between_nodes_that_know_only_the_master_and_back() {
 #[ignore = "needs QEMU"]
 fn a_guest_that_its_new_node_cannot_load_continues_on_the_old_one() {
     require_qemu();
-    let cluster =
-        with_guest(|cluster| format!("kvm:kvm_path={}", qemu_without_incoming_serial(cluster)));
+    let cluster = with_guest(|cluster| {
+        format!("kvm:kvm_path={}", write_qemu_without_incoming_serial(cluster))
+    });
     let refused = migrate(&cluster, "node3.t");
     assert!(refused.failure(1).contains("did not arrive"), "{refused}");
     assert_runs_on(&cluster, 2, 3);
@@ -107,14 +110,14 @@ fn canceling_the_job_aborts_the_migration_and_the_guest_stays() {
     cluster.gantry(&["cluster", "modify", "-H", "kvm:migration_bandwidth=1"]).success();
     let args = ["instance", "migrate", "-f", "-n", "node3.t", "--submit", NAME];
     cluster.gantry(&args).success();
-    let (job, _) = cluster.jobs().pop().expect("it was submitted");
+    let (job, _) = cluster.list_jobs().pop().expect("it was submitted");
     let job_text = job.to_string();
     eventually("its memory is being sent", || {
         let info = cluster.gantry(&["job", "info", &job_text]);
         info.success().contains("* starting memory transfer").then_some(())
     });
     cluster.gantry(&["job", "cancel", &job_text]).success();
-    assert_eq!(cluster.jobs().pop(), Some((job, "canceled".to_owned())));
+    assert_eq!(cluster.list_jobs().pop(), Some((job, "canceled".to_owned())));
     assert_runs_on(&cluster, 2, 3);
 }
 
@@ -193,7 +196,7 @@ fn a_local_start_includes_hotplugged_disks() {
 fn a_cloud_guest_migrates_with_its_seed_after_its_parameters_have_changed() {
     require_qemu();
     let cluster = Cluster::with_nodes(2);
-    cluster.gantry(&["image", "add", &cluster.image()]).success();
+    cluster.gantry(&["image", "add", &cluster.write_guest_image()]).success();
     let add =
         "instance add -n node1.t --no-nics -t sharedfile -s 4M -B memory=32 -o image:tiny web1.t";
     cluster.gantry(&add.split(' ').collect::<Vec<_>>()).success();

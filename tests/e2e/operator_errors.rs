@@ -7,7 +7,7 @@ use crate::fixture::{Cluster, LaunchOptions, TestDir, eventually, now_us};
 fn an_expired_token_is_reported_as_expired() {
     let mut cluster = Cluster::with_one_node();
     let joiner = cluster.allocate_node();
-    let issued = cluster.json(&["node", "add", "--valid", "1", "node2.t"]);
+    let issued = cluster.run_json(&["node", "add", "--valid", "1", "node2.t"]);
     let expires = issued["expires_us"].as_u64().expect("a time");
     eventually("the token expires", || (now_us() > expires).then_some(()));
     let refused = cluster.join(joiner, issued["token"].as_str().expect("a token"));
@@ -24,7 +24,7 @@ fn a_used_token_is_reported_as_used() {
     let mut cluster = Cluster::with_one_node();
     let second = cluster.allocate_node();
     let third = cluster.allocate_node();
-    let token = cluster.token_for(second);
+    let token = cluster.issue_token(second);
     cluster.join(second, &token).success();
     let refused = cluster.join(third, &token);
     let text = refused.failure(1);
@@ -37,7 +37,7 @@ fn a_used_token_is_reported_as_used() {
 fn a_token_of_another_cluster_is_reported_as_such() {
     let mut old = Cluster::with_one_node();
     old.allocate_node();
-    let token = old.token_for(2);
+    let token = old.issue_token(2);
     old.stop(1).success();
     // Another cluster answers at the same address now.
     let mut new = Cluster::create_in(TestDir::new());

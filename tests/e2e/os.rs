@@ -68,7 +68,7 @@ fn hypervisor_parameters_come_from_the_instance_its_variant_its_os_or_the_cluste
 }
 
 fn assert_script_env(cluster: &Cluster, variables: &[&str]) {
-    let disk = std::fs::read(cluster.disk_files().first().expect("a disk")).expect("reads");
+    let disk = std::fs::read(cluster.list_disk_files().first().expect("a disk")).expect("reads");
     let disk = String::from_utf8_lossy(&disk);
     let recorded: Vec<_> = disk.lines().take_while(|line| *line != "END").collect();
     for variable in variables {
@@ -131,7 +131,7 @@ fn options_that_the_os_definition_rejects_are_refused_and_leave_nothing() {
         let refused = add_instance(&cluster, options);
         assert!(refused.failure(1).contains(message), "{options}: {}", refused.failure(1));
     }
-    assert!(cluster.disk_files().is_empty() && cluster.instances().is_empty());
+    assert!(cluster.list_disk_files().is_empty() && cluster.list_instances().is_empty());
 }
 
 // covers: X74 Q13
@@ -143,7 +143,12 @@ fn a_secret_reaches_the_script_and_no_file_of_the_cluster() {
         "-o tiny+big --os-parameters-private key=sesame --os-parameters-secret word=hunter2";
     assert!(!add_instance(&cluster, hidden).success().contains("the key is"));
     assert_script_env(&cluster, &["OSP_KEY=sesame", "OSP_WORD=hunter2"]);
-    assert!(!cluster.job(cluster.jobs().last().expect("one").0).to_string().contains("sesame"));
+    assert!(
+        !cluster
+            .query_job(cluster.list_jobs().last().expect("one").0)
+            .to_string()
+            .contains("sesame")
+    );
     assert!(is_in_any_file(&cluster.node(1).state_dir, b"tiny+big"), "the search finds text");
     assert!(!is_in_any_file(&cluster.node(1).state_dir, b"sesame"));
     assert!(!is_in_any_file(&cluster.node(1).state_dir, b"hunter2"));
@@ -160,7 +165,7 @@ fn interrupt_script(interrupt: fn(&mut Cluster)) -> String {
     let message = client.wait().failure(1).to_owned();
     let lock = std::fs::File::open(dir.join("runs")).expect("opens");
     assert!(lock.try_lock().is_ok(), "all processes of the script have exited");
-    assert_eq!((runs().as_str(), cluster.disk_files().len()), ("once\n", 0));
+    assert_eq!((runs().as_str(), cluster.list_disk_files().len()), ("once\n", 0));
     message
 }
 
@@ -176,7 +181,7 @@ fn a_script_dies_with_its_daemon_and_is_not_run_again() {
 #[test]
 fn a_script_ends_when_its_job_is_canceled() {
     let message = interrupt_script(|cluster| {
-        let job = cluster.jobs().last().expect("one").0;
+        let job = cluster.list_jobs().last().expect("one").0;
         run(cluster, &format!("job cancel {job}")).success();
     });
     assert!(message.contains("canceled"), "{message}");

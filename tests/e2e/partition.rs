@@ -46,7 +46,7 @@ fn a_partitioned_master_is_replaced_and_rejoins_as_a_follower() {
     let machines = cluster.machines.as_ref().expect("just made");
     let old = cluster.wait_for_master(1, 2);
     let others = cluster.nodes_except(old);
-    let before: BTreeSet<u64> = cluster.jobs().into_iter().map(|(job, _)| job).collect();
+    let before: BTreeSet<u64> = cluster.list_jobs().into_iter().map(|(job, _)| job).collect();
     let should_stop = AtomicBool::new(false);
     let has_submitted = AtomicBool::new(false);
 
@@ -65,7 +65,7 @@ fn a_partitioned_master_is_replaced_and_rejoins_as_a_follower() {
         // nodes do not know.
         let pending = cluster.spawn_on(old, &SUBMIT);
         eventually("another node is the master", || {
-            (cluster.master(others[2]) != old).then_some(())
+            (cluster.query_master(others[2]) != old).then_some(())
         });
         let after = cluster.spawn_on(others[3], &SUBMIT).wait();
         should_stop.store(true, Ordering::Relaxed);
@@ -83,13 +83,13 @@ fn a_partitioned_master_is_replaced_and_rejoins_as_a_follower() {
     acknowledged.insert(parse_job_id(&pending.wait()));
 
     let jobs = eventually("all jobs have ended", || {
-        let jobs = cluster.jobs();
+        let jobs = cluster.list_jobs();
         jobs.iter().all(|(_, status)| status == "success").then_some(jobs)
     });
     let after: BTreeSet<u64> = jobs.into_iter().map(|(job, _)| job).collect();
     assert_eq!(&after - &before, acknowledged, "no job is lost or duplicated");
     eventually("all five vote", || {
-        let info = cluster.json(&["cluster", "info"]);
+        let info = cluster.run_json(&["cluster", "info"]);
         let voters = info["raft_members"]["voters"].as_array().expect("a list").len();
         (voters == N_NODES).then_some(())
     });

@@ -6,7 +6,7 @@ use crate::fixture::{Cluster, LaunchOptions, eventually};
 
 fn wait_for_voters(cluster: &Cluster, n_voters: usize) {
     eventually("all vote", || {
-        let info = cluster.json(&["cluster", "info"]);
+        let info = cluster.run_json(&["cluster", "info"]);
         let voters = info["raft_members"]["voters"].as_array().expect("a list");
         (voters.len() == n_voters).then_some(())
     });
@@ -14,7 +14,7 @@ fn wait_for_voters(cluster: &Cluster, n_voters: usize) {
 
 fn readd(cluster: &mut Cluster, node: usize) {
     let name = cluster.node(node).name.clone();
-    let issued = cluster.json(&["node", "add", "--readd", &name]);
+    let issued = cluster.run_json(&["node", "add", "--readd", &name]);
     let token = issued["token"].as_str().expect("a token").to_owned();
     cluster.join(node, &token).success();
     cluster.start(node);
@@ -102,7 +102,7 @@ fn a_node_that_was_removed_while_it_was_off_joins_again() {
     let mut cluster = Cluster::with_nodes(2);
     cluster.stop(2).success();
     cluster.gantry(&["node", "remove", "node2.t"]).success();
-    let token = cluster.token_for_name("node2.t");
+    let token = cluster.issue_token_for_name("node2.t");
     cluster.join(2, &token).success();
     cluster.start(2);
     cluster.gantry(&["debug", "delay", "-n", "node2.t", "0.01"]).success();
@@ -117,7 +117,7 @@ fn a_node_that_was_removed_while_it_was_off_destroys_its_keys_when_it_is_back() 
     cluster.start(2);
     cluster.wait_for_exit(2).success();
     assert!(!cluster.node(2).state_dir.join("node.pem").exists());
-    let token = cluster.token_for_name("node2.t");
+    let token = cluster.issue_token_for_name("node2.t");
     cluster.join(2, &token).success();
 }
 
@@ -126,7 +126,7 @@ fn a_node_that_was_removed_while_it_was_off_destroys_its_keys_when_it_is_back() 
 fn a_node_directory_cannot_be_used_for_another_node() {
     let mut cluster = Cluster::with_nodes(2);
     cluster.stop(2).success();
-    let token = cluster.token_for_name("node7.t");
+    let token = cluster.issue_token_for_name("node7.t");
     let refused = cluster.join(2, &token);
     refused.failure(1);
     let text = refused.to_string();

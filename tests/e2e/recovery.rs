@@ -15,8 +15,8 @@ fn recover_as_only_voter(cluster: &mut Cluster, node: usize) {
     cluster.start(node);
 }
 
-fn voters(cluster: &Cluster) -> Vec<String> {
-    let info = cluster.json(&["cluster", "info"]);
+fn list_voters(cluster: &Cluster) -> Vec<String> {
+    let info = cluster.run_json(&["cluster", "info"]);
     let voters = info["raft_members"]["voters"].as_array().expect("a list");
     voters.iter().map(|name| name.as_str().expect("a name").to_owned()).collect()
 }
@@ -25,7 +25,7 @@ fn voters(cluster: &Cluster) -> Vec<String> {
 fn one_of_three_voters_recovers_and_returning_old_voters_do_no_harm() {
     let mut cluster = Cluster::with_voters(3);
     add_fake_instance(&cluster, "web1", "node1.t");
-    let before = cluster.jobs().len();
+    let before = cluster.list_jobs().len();
     cluster.kill(2);
     cluster.kill(3);
     let busy = cluster.gantry_on(1, &["state", "recover", "--yes-do-it"]);
@@ -37,9 +37,9 @@ fn one_of_three_voters_recovers_and_returning_old_voters_do_no_harm() {
     let text = recovered.success();
     assert!(text.contains("The other voters were: node2.t, node3.t."), "{text}");
     cluster.start(1);
-    assert_eq!(voters(&cluster), ["node1.t"]);
+    assert_eq!(list_voters(&cluster), ["node1.t"]);
     cluster.gantry(&["debug", "delay", "0.01"]).success();
-    assert_eq!(cluster.jobs().len(), before + 1);
+    assert_eq!(cluster.list_jobs().len(), before + 1);
     cluster.wait_for_status("web1", "running");
     cluster.gantry(&["instance", "reboot", "web1"]).success();
 
@@ -52,14 +52,14 @@ fn one_of_three_voters_recovers_and_returning_old_voters_do_no_harm() {
         let log = cluster.node(node).state_dir.join("log");
         eventually("an old voter sets its log aside", || (!log.exists()).then_some(()));
     }
-    assert_eq!(voters(&cluster), ["node1.t"]);
+    assert_eq!(list_voters(&cluster), ["node1.t"]);
     cluster.gantry(&["debug", "delay", "-n", "node3.t", "0.01"]).success();
 
     // They can become voters again.
     for node in ["node2.t", "node3.t"] {
         cluster.gantry(&["node", "modify", "--master-candidate", "yes", node]).success();
     }
-    eventually("all vote again", || (voters(&cluster).len() == 3).then_some(()));
+    eventually("all vote again", || (list_voters(&cluster).len() == 3).then_some(()));
     cluster.kill(1);
     cluster.gantry_via(2, &["debug", "delay", "-n", "node3.t", "0.01"]).success();
 }
@@ -74,7 +74,7 @@ fn a_state_export_restores_the_cluster_on_an_empty_machine() {
         cluster.gantry(&["state", "export", "--cluster-key", path_str(&key), path_str(&saved)]);
     assert!(exported.success().contains("gantry state 1: cluster cluster.t"), "{exported}");
     let state_dir = cluster.node(1).state_dir.clone();
-    let uuid = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
+    let uuid = cluster.run_json(&["cluster", "info"])["cluster"]["uuid"].clone();
     // Trying out a backup must not take over a running cluster.
     let elsewhere = cluster.dir.join("elsewhere");
     let args = ["state", "import", "--node-name", "node1.t", "--cluster-key", path_str(&key)];
@@ -93,7 +93,7 @@ fn a_state_export_restores_the_cluster_on_an_empty_machine() {
     fs::remove_dir_all(&state_dir).expect("the disk is gone");
     cluster.gantry_on(1, &import).success();
     cluster.start(1);
-    assert_eq!(cluster.json(&["cluster", "info"])["cluster"]["uuid"], uuid);
+    assert_eq!(cluster.run_json(&["cluster", "info"])["cluster"]["uuid"], uuid);
     // The former master candidates have the old key, so it must be rotated.
     let old = fs::read(&key).expect("the copy");
     eventually("the key is rotated", || {
@@ -105,7 +105,7 @@ fn a_state_export_restores_the_cluster_on_an_empty_machine() {
     cluster.wait_for_status("web1", "running");
     // The cluster can issue certificates again.
     let joiner = cluster.allocate_node();
-    let token = cluster.token_for(joiner);
+    let token = cluster.issue_token(joiner);
     cluster.join(joiner, &token).success();
     cluster.start(joiner);
     cluster.wait_for_reports();
@@ -123,7 +123,7 @@ fn an_old_voter_that_is_promoted_immediately_gets_the_new_log() {
     cluster.start_without_waiting(2);
     cluster.start_without_waiting(3);
     cluster.gantry(&["node", "modify", "--master-candidate", "yes", "node3.t"]).success();
-    eventually("all vote again", || (voters(&cluster).len() == 3).then_some(()));
+    eventually("all vote again", || (list_voters(&cluster).len() == 3).then_some(()));
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_single_node_continues_with_an_older_log_if_the_operator_accepts_the_loss() 
     assert!(recovered.success().contains("has already acted on entry"), "{recovered}");
     cluster.start(1);
     assert_eq!(
-        cluster.json(&["cluster", "info"])["cluster"]["tags"].as_array().map(Vec::len),
+        cluster.run_json(&["cluster", "info"])["cluster"]["tags"].as_array().map(Vec::len),
         Some(0)
     );
     // There is nothing left to recover.
@@ -210,5 +210,5 @@ fn the_master_of_an_earlier_recovery_yields_to_the_master_of_a_later_one() {
     cluster.start_without_waiting(1);
     let outdated = cluster.node(1).state_dir.join("log.outdated");
     eventually("the old master sets its log aside", || outdated.exists().then_some(()));
-    assert_eq!(cluster.master(2), 2);
+    assert_eq!(cluster.query_master(2), 2);
 }

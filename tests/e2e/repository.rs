@@ -80,8 +80,8 @@ fn no_job_shows_the_key_or_a_private_parameter() {
         run(&cluster, line).success();
     }
     let key = std::fs::read_to_string(cluster.dir.join("main.key")).expect("written");
-    for (id, _) in cluster.jobs() {
-        let job = cluster.job(id).to_string();
+    for (id, _) in cluster.list_jobs() {
+        let job = cluster.query_job(id).to_string();
         assert!(!job.contains(key.trim()) && !job.contains("sesame"), "{job}");
     }
 }

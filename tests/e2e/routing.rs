@@ -14,7 +14,7 @@ fn requests_about_a_guest_are_routed_from_any_node() {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     cluster.gantry(&args).success();
     cluster.wait_for_qemu(2);
-    assert_eq!((cluster.qemus(1), cluster.qemus(3)), (vec![], vec![]));
+    assert_eq!((cluster.find_qemu_processes(1), cluster.find_qemu_processes(3)), (vec![], vec![]));
 
     let through_master = console::open(&cluster, 1, "web1.t", "");
     console::wait_for_output(&through_master, "TICK ");
@@ -31,6 +31,6 @@ fn requests_about_a_guest_are_routed_from_any_node() {
     let remove = ["instance", "remove", "-f", "--shutdown-timeout", "0", "web1.t"];
     cluster.gantry_via(2, &remove).failure(1);
     cluster.gantry(&remove).success();
-    assert_eq!(cluster.qemus(2), []);
+    assert_eq!(cluster.find_qemu_processes(2), []);
     cluster.assert_nothing_left();
 }

@@ -18,7 +18,7 @@ fn another_daemon_takes_over_and_continues_the_jobs() {
     let client = cluster.spawn_on(others[0], &["debug", "delay", "3"]);
     eventually("the job runs", || {
         let running = |(_, status): &(u64, String)| status == "running";
-        cluster.jobs().iter().any(running).then_some(())
+        cluster.list_jobs().iter().any(running).then_some(())
     });
     cluster.kill(old);
     client.wait().success();
@@ -33,7 +33,7 @@ fn another_daemon_takes_over_and_continues_the_jobs() {
 }
 
 /// The roles of all nodes, sorted.
-fn roles(cluster: &Cluster, observer: usize) -> String {
+fn list_roles(cluster: &Cluster, observer: usize) -> String {
     let list = cluster.gantry_on(observer, &["node", "list", "--no-headers", "-o", "role"]);
     let mut roles: Vec<&str> = list.success().split_whitespace().collect();
     roles.sort_unstable();
@@ -51,7 +51,7 @@ fn the_old_master_is_marked_offline_and_comes_back() {
     let output = cluster.gantry_on(new_master, &["cluster", "master-failover"]);
     assert_eq!(output.success().trim(), format!("node{new_master}.t is now the master."));
     client.wait().success();
-    assert_eq!(roles(&cluster, third), "CCM");
+    assert_eq!(list_roles(&cluster, third), "CCM");
     let master = cluster.wait_for_master(new_master, third);
     let refused = cluster.gantry_on(master, &["cluster", "master-failover"]);
     assert!(refused.failure(1).contains("is already the master"), "{refused}");
@@ -61,14 +61,14 @@ fn the_old_master_is_marked_offline_and_comes_back() {
     let changes = " - master_candidate -> False\n - offline -> True\n";
     assert!(modified.success().ends_with(&format!("Modified node {name}\n{changes}")));
     cluster.kill(old);
-    assert_eq!(roles(&cluster, third), "CMO");
+    assert_eq!(list_roles(&cluster, third), "CMO");
     cluster.gantry_on(third, &["debug", "delay", "0.1"]).success();
     let mark_online = ["node", "modify", "--offline", "no", "--force", &name];
     let refused = cluster.gantry_on(new_master, &mark_online);
     assert!(refused.failure(1).contains("de-offlined but fails to report its version"));
     cluster.start(old);
     cluster.gantry_on(new_master, &mark_online).success();
-    assert_eq!(roles(&cluster, old), "CCM");
+    assert_eq!(list_roles(&cluster, old), "CCM");
     eventually("all three vote again", || {
         let info = cluster.gantry_on(new_master, &["cluster", "info"]);
         info.success().contains("node1.t, node2.t, node3.t").then_some(())

@@ -49,7 +49,7 @@ fn submit(cluster: &Cluster, node: usize, should_stop: &AtomicBool, acks: &Acks)
     }
 }
 
-fn signal(cluster: &Cluster, node: usize, signal: Signal) {
+fn send_signal(cluster: &Cluster, node: usize, signal: Signal) {
     let pid = i32::try_from(cluster.daemon_pid(node)).expect("a process");
     kill(Pid::from_raw(pid), signal).expect("our daemon");
 }
@@ -75,12 +75,12 @@ fn force_takeover(cluster: &mut Cluster, failure: MasterFailure) -> (Duration, B
         wait_for_acks("jobs are submitted", JOBS_PER_PHASE);
         let failed_at_us = now_us();
         match failure {
-            MasterFailure::Killed => signal(cluster, old, Signal::SIGKILL),
-            MasterFailure::Stopped => signal(cluster, old, Signal::SIGSTOP),
+            MasterFailure::Killed => send_signal(cluster, old, Signal::SIGKILL),
+            MasterFailure::Stopped => send_signal(cluster, old, Signal::SIGSTOP),
             MasterFailure::Partitioned => cluster.machines.as_ref().expect("made").disconnect(old),
         }
         eventually("another node is the master", || {
-            (cluster.master(others[0]) != old).then_some(())
+            (cluster.query_master(others[0]) != old).then_some(())
         });
         wait_for_acks("jobs are submitted again", n_acks() + JOBS_PER_PHASE);
         should_stop.store(true, Ordering::Relaxed);
@@ -91,7 +91,7 @@ fn force_takeover(cluster: &mut Cluster, failure: MasterFailure) -> (Duration, B
             cluster.kill(old);
             cluster.start(old);
         }
-        MasterFailure::Stopped => signal(cluster, old, Signal::SIGCONT),
+        MasterFailure::Stopped => send_signal(cluster, old, Signal::SIGCONT),
         MasterFailure::Partitioned => cluster.machines.as_ref().expect("made").connect(old),
     }
     cluster.wait_for_master(old, others[0]);
@@ -117,7 +117,7 @@ fn no_takeover_loses_a_job_or_touches_a_guest() {
     }
     let guests = GUEST_NODES.map(|node| cluster.wait_for_qemu(node));
     let job_ids = |cluster: &Cluster| -> BTreeSet<u64> {
-        cluster.jobs().into_iter().map(|(job, _)| job).collect()
+        cluster.list_jobs().into_iter().map(|(job, _)| job).collect()
     };
     let before = job_ids(&cluster);
     let mut acknowledged = BTreeSet::new();
@@ -138,7 +138,7 @@ fn no_takeover_loses_a_job_or_touches_a_guest() {
         gaps.extend(failure_gaps);
     }
     let jobs = eventually("all jobs have ended", || {
-        let jobs = cluster.jobs();
+        let jobs = cluster.list_jobs();
         jobs.iter().all(|(_, status)| status == "success").then_some(jobs)
     });
     let after: BTreeSet<u64> = jobs.into_iter().map(|(job, _)| job).collect();

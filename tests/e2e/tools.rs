@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::fixture::{Cluster, Output, Program, eventually, path_str, require_qemu};
 
-const SMALL: &str = "--mem-size 32 --vcpu-count 1 --disk-size 4M --disk-growth 4M --no-nics";
+const SMALL_INSTANCE_OPTIONS: &str =
+    "--mem-size 32 --vcpu-count 1 --disk-size 4M --disk-growth 4M --no-nics";
 
 pub(crate) fn write_script(file: &Path, text: &str) {
     std::fs::create_dir_all(file.parent().expect("it has one")).expect("made");
@@ -20,7 +21,7 @@ fn add_instance(cluster: &Cluster, options: &str) {
     cluster.run_line(&format!("instance add -H fake --no-nics -o noop {options}"));
 }
 
-fn skipped_phases(output: &str) -> Vec<&str> {
+fn parse_skipped_phases(output: &str) -> Vec<&str> {
     output.lines().filter_map(|line| Some(line.split_once(": skipped")?.0)).collect()
 }
 
@@ -30,7 +31,10 @@ fn skipped_phases(output: &str) -> Vec<&str> {
 fn burnin_takes_a_real_guest_through_all_phases_and_leaves_nothing() {
     require_qemu();
     let cluster = Cluster::with_nodes(2);
-    let options = format!("{SMALL} --shutdown-timeout 0 -O os-image={}", cluster.image());
+    let options = format!(
+        "{SMALL_INSTANCE_OPTIONS} --shutdown-timeout 0 -O os-image={}",
+        cluster.write_guest_image()
+    );
     let output =
         cluster.run_line(&format!("cluster burnin -t sharedfile {options} --rename other one"));
     let expected = [
@@ -39,7 +43,7 @@ fn burnin_takes_a_real_guest_through_all_phases_and_leaves_nothing() {
         "- Moving",
         "- Adding and removing an interface",
     ];
-    assert_eq!(skipped_phases(&output), expected);
+    assert_eq!(parse_skipped_phases(&output), expected);
     assert_eq!(cluster.run_line("backup list --no-headers"), "");
     cluster.assert_nothing_left();
 }
@@ -51,8 +55,9 @@ fn burnin_replaces_the_replicas_of_instances_in_parallel() {
     cluster.run_line(&format!(
         "cluster modify --enabled-disk-templates {template} --ipolicy-disk-templates {template}"
     ));
-    let output =
-        cluster.run_line(&format!("cluster burnin -p -H fake -t {template} -o noop {SMALL} a b"));
+    let output = cluster.run_line(&format!(
+        "cluster burnin -p -H fake -t {template} -o noop {SMALL_INSTANCE_OPTIONS} a b"
+    ));
     assert!(output.contains("- Changing the secondary node\n"), "{output}");
     cluster.assert_nothing_left();
 }
@@ -69,7 +74,7 @@ fn burnin_refuses_a_name_that_is_in_use() {
 /// For each instance that stops if `nodes` fail: its name, whether it restarts automatically, and
 /// its new node.
 fn forecast_stopped_instances(cluster: &Cluster, nodes: &[&str]) -> Vec<Value> {
-    let result = cluster.json(&[&["simulate"], nodes].concat());
+    let result = cluster.run_json(&[&["simulate"], nodes].concat());
     let stopped = result["forecast"]["stopped"].as_array().expect("a list");
     stopped
         .iter()
@@ -101,7 +106,7 @@ fn a_forecast_follows_the_storage_the_voters_and_the_settings() {
     cluster.run_line("cluster modify --auto-failover yes");
     assert_eq!(forecast_stopped_instances(&cluster, &["node1.t"]), expected(true));
     assert!(cluster.run_line("simulate node1.t node3.t").contains("The cluster has no master"));
-    assert!(cluster.instances().iter().all(|(_, status)| status == "running"));
+    assert!(cluster.list_instances().iter().all(|(_, status)| status == "running"));
 }
 
 // covers: C255 S245 S246
@@ -197,15 +202,15 @@ fn the_test_of_secret_parameters_shows_only_their_names() {
     let cluster = Cluster::with_one_node();
     let stdout = cluster.run_line("debug test-osparams --os-parameters-secret password=hunter2");
     assert!(stdout.contains("Secret OS parameters: password"), "{stdout}");
-    let (job, _) = cluster.jobs().pop().expect("its job");
-    assert!(!cluster.job(job).to_string().contains("hunter2"));
+    let (job, _) = cluster.list_jobs().pop().expect("its job");
+    assert!(!cluster.query_job(job).to_string().contains("hunter2"));
 }
 
 // covers: C39
 #[test]
 fn wconfd_lists_the_locks_of_a_job() {
     let cluster = Cluster::with_one_node();
-    let job = cluster.json(&["debug", "delay", "--submit", "600"])["job"].to_string();
+    let job = cluster.run_json(&["debug", "delay", "--submit", "600"])["job"].to_string();
     eventually("the job has its lock", || {
         cluster
             .run_line(&format!("debug wconfd listlocks {job}"))

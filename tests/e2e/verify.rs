@@ -22,7 +22,7 @@ fn a_truncated_and_a_deleted_disk_are_found_and_repaired() {
         .run_line("instance add -t file -s 20M --no-nics -o noop --no-install --no-start web1.t");
     assert!(cluster.run_line("cluster verify").contains("NOTICE: 1 non-redundant instance(s)"));
     assert!(cluster.run_line("cluster verify-disks").contains("No disks need to be activated."));
-    let disk = cluster.disk_files().pop_first().expect("a disk");
+    let disk = cluster.list_disk_files().pop_first().expect("a disk");
     std::fs::File::create(&disk).and_then(|file| file.set_len(8 << 20)).expect("truncated");
     follow_advice(&cluster, "EINSTANCEFAULTYDISK");
     std::fs::remove_file(disk).expect("removed");

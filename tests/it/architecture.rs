@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
 /// The workspace crates that each crate may depend on, not counting dev-dependencies.
-const ALLOWED: &[(&str, &[&str])] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("gantry-wire", &[]),
     ("gantry-model", &["gantry-wire"]),
     ("gantry-engine", &["gantry-model", "gantry-wire"]),
@@ -121,10 +121,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that put everything together, and so may depend on every crate.
-const UNRESTRICTED: &[&str] = &["gantry", "gantry-tests", "gantry-benches"];
+const UNRESTRICTED_CRATES: &[&str] = &["gantry", "gantry-tests", "gantry-benches"];
 
 /// External crates that a crate must not depend on.
-const BANNED: &[(&str, &[&str])] = &[
+const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("gantry-wire", &["tokio", "actix", "quinn", "rand"]),
     ("gantry-model", &["tokio", "actix", "quinn", "rand"]),
     ("gantry-engine", &["tokio", "actix", "quinn", "rand", "rayon"]),
@@ -170,10 +170,10 @@ fn every_dependency_between_our_crates_is_allowed() {
     let ours: Vec<&String> = imports.keys().collect();
     let mut violations = Vec::new();
     for (package, names) in &imports {
-        if UNRESTRICTED.contains(&package.as_str()) {
+        if UNRESTRICTED_CRATES.contains(&package.as_str()) {
             continue;
         }
-        let allowed = ALLOWED.iter().find(|(name, _)| name == package);
+        let allowed = ALLOWED_DEPENDENCIES.iter().find(|(name, _)| name == package);
         let Some((_, allowed)) = allowed else {
             violations.push(format!("{package} is not in the table of this test"));
             continue;
@@ -191,7 +191,7 @@ fn every_dependency_between_our_crates_is_allowed() {
 fn no_crate_depends_on_a_banned_crate() {
     let imports = read_dependencies();
     let mut violations = Vec::new();
-    for (package, banned) in BANNED {
+    for (package, banned) in BANNED_DEPENDENCIES {
         let names = imports.get(*package).expect("the crate exists");
         for name in banned.iter().filter(|name| names.iter().any(|used| used == *name)) {
             violations.push(format!("{package} must not depend on {name}"));

@@ -12,7 +12,7 @@ const OTHER_SEED: u64 = 8;
 fn a_run_is_deterministic_and_has_no_violations() {
     let first = sim::run(SEED, None);
     assert!(first.violations.is_empty(), "{}", first.violations.join("\n"));
-    assert!(first.histories > 0, "it did nothing");
+    assert!(first.n_checked_submissions > 0, "it did nothing");
     assert_eq!(first, sim::run(SEED, None));
     assert_ne!(first.digest, sim::run(OTHER_SEED, None).digest);
 }

@@ -38,7 +38,7 @@ fn root() -> PathBuf {
 }
 
 /// Returns the path, relative to the repository root, and the text of every Rust source file.
-fn sources() -> Vec<(String, String)> {
+fn read_sources() -> Vec<(String, String)> {
     let root = root();
     let mut found = Vec::new();
     let mut pending_dirs: Vec<PathBuf> =
@@ -65,7 +65,7 @@ fn sources() -> Vec<(String, String)> {
 #[test]
 fn lines_are_not_long() {
     let mut long = Vec::new();
-    for (name, text) in sources() {
+    for (name, text) in read_sources() {
         for (number, line) in text.lines().enumerate() {
             if line.chars().count() > LINE_CHARS_MAX {
                 long.push(format!("{name}:{}", number + 1));
@@ -79,7 +79,7 @@ fn lines_are_not_long() {
 #[test]
 fn every_select_is_biased() {
     let mut unbiased = Vec::new();
-    for (name, text) in sources() {
+    for (name, text) in read_sources() {
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         for (number, pair) in lines.windows(2).enumerate() {
             if pair[0].ends_with(concat!("select", "! {")) && pair[1] != "biased;" {
@@ -94,7 +94,7 @@ fn every_select_is_biased() {
 #[test]
 fn a_release_ignores_the_environment_variables_of_tests() {
     let mut unguarded = Vec::new();
-    for (name, text) in sources() {
+    for (name, text) in read_sources() {
         if !name.contains("/src/") || name.starts_with("tests/") || name.ends_with("/tests.rs") {
             continue;
         }
@@ -110,7 +110,7 @@ fn a_release_ignores_the_environment_variables_of_tests() {
 
 #[test]
 fn every_module_starts_with_a_doc_comment() {
-    let undocumented: Vec<String> = sources()
+    let undocumented: Vec<String> = read_sources()
         .into_iter()
         .filter(|(_, text)| !text.starts_with("//!"))
         .map(|(name, _)| name)
@@ -120,7 +120,7 @@ fn every_module_starts_with_a_doc_comment() {
 
 #[test]
 fn no_module_has_a_vague_name() {
-    let bad: Vec<String> = sources()
+    let bad: Vec<String> = read_sources()
         .into_iter()
         .map(|(name, _)| name)
         .filter(|name| {
@@ -144,7 +144,7 @@ fn there_are_no_stubs_or_disabled_checks() {
         concat!("#![", "allow("),
     ];
     let mut found = Vec::new();
-    for (name, text) in sources() {
+    for (name, text) in read_sources() {
         for (number, line) in text.lines().enumerate() {
             if words.iter().any(|word| line.contains(word)) {
                 found.push(format!("{name}:{}: {}", number + 1, line.trim()));
@@ -184,7 +184,7 @@ fn every_covered_ganeti_row_is_documented() {
     let list = fs::read_to_string(root().join("docs/ganeti-rows.md")).expect("the list");
     let known: BTreeSet<&str> = list.lines().filter_map(|line| line.split(' ').nth(1)).collect();
     let mut found = Vec::new();
-    for (name, text) in sources() {
+    for (name, text) in read_sources() {
         for (_, rows) in text.lines().filter_map(|line| line.split_once(concat!("// cov", "ers: ")))
         {
             let unknown = rows.split_whitespace().filter(|row| !known.contains(row));
@@ -209,7 +209,7 @@ fn every_parameter_of_a_real_hypervisor_has_an_observed_effect() {
 #[test]
 fn no_error_text_repeats_its_source() {
     let mut found = Vec::new();
-    for (name, text) in sources() {
+    for (name, text) in read_sources() {
         for (number, line) in text.lines().enumerate() {
             if line.contains("#[error(") && line.contains(concat!("{sou", "rce}")) {
                 found.push(format!("{name}:{}", number + 1));

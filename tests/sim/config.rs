@@ -6,7 +6,7 @@ use gantry_link::sim::{SimConfig, SimRng};
 
 /// The cluster sizes to draw from. Three and five are common in practice; the others expose bugs in
 /// quorum rules.
-const SIZES: [usize; 10] = [1, 2, 3, 3, 3, 4, 5, 5, 6, 7];
+const CLUSTER_SIZES: [usize; 10] = [1, 2, 3, 3, 3, 4, 5, 5, 6, 7];
 
 /// Shortest and longest fault phase, in virtual time. In a shorter phase few faults overlap; a
 /// longer phase leaves time for fewer runs.
@@ -23,7 +23,7 @@ const CLIENTS_MAX: usize = 4;
 pub(super) struct RunConfig {
     pub(super) n_nodes: usize,
     /// Size of the candidate pool.
-    pub(super) pool: u32,
+    pub(super) pool_size: u32,
     pub(super) network: SimConfig,
     pub(super) n_clients: usize,
     pub(super) fault_phase: Duration,
@@ -31,17 +31,17 @@ pub(super) struct RunConfig {
     /// Whether machines are upgraded to the next version during the run.
     pub(super) upgrades: bool,
     /// Whether the last machine becomes a witness.
-    pub(super) witness: bool,
+    pub(super) has_witness: bool,
     /// Whether the candidates take turns running jobs.
     pub(super) spreads_jobs: bool,
 }
 
 impl RunConfig {
     pub(super) fn draw(rng: &mut SimRng) -> Self {
-        let n_nodes = rng.choose(&SIZES).unwrap_or(1);
+        let n_nodes = rng.choose(&CLUSTER_SIZES).unwrap_or(1);
         // In most clusters every node is a candidate.
         let full_pool = u32::try_from(n_nodes).unwrap_or(1);
-        let pool = if rng.chance(300) {
+        let pool_size = if rng.chance(300) {
             1 + u32::try_from(rng.below(n_nodes)).unwrap_or_default()
         } else {
             full_pool
@@ -50,13 +50,13 @@ impl RunConfig {
         let [interval_min, interval_max] = FAULT_INTERVAL;
         Self {
             n_nodes,
-            pool,
+            pool_size,
             network: draw_network(rng),
             n_clients: 1 + rng.below(CLIENTS_MAX),
             fault_phase: rng.between(shortest, longest),
             fault_interval: rng.between(interval_min, interval_max),
             upgrades: rng.chance(250),
-            witness: n_nodes > 1 && rng.chance(250),
+            has_witness: n_nodes > 1 && rng.chance(250),
             spreads_jobs: rng.chance(400),
         }
     }

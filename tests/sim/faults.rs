@@ -28,7 +28,7 @@ const SLOW_FLUSH: [Duration; 2] = [Duration::from_millis(2), Duration::from_mill
 /// Maximum free space, in bytes, that is left on a disk that is about to fill up.
 const FREE_BYTES_MAX: usize = 400_000;
 /// Largest jump of a wall clock, in either direction.
-const JUMP_MAX: Duration = Duration::from_secs(2 * 3600);
+const CLOCK_JUMP_MAX: Duration = Duration::from_secs(2 * 3600);
 /// A planned crash happens within this many crash points (flushes or effects).
 const CRASH_POINTS_MAX: usize = 60;
 /// Maximum time for which a new master's messages are delayed. A connection does not survive much
@@ -235,7 +235,7 @@ impl FaultInjector {
             FaultKind::ReplicationCut => self.cut_replication(victim).await,
             FaultKind::SlowDisk => {
                 let [fast, slow] = SLOW_FLUSH;
-                self.cluster.slow_flushes(victim, self.rng.between(fast, slow));
+                self.cluster.set_flush_duration(victim, self.rng.between(fast, slow));
                 self.schedule_end(FaultEnd::FastDisk(victim));
             }
             FaultKind::FullDisk => {
@@ -255,7 +255,7 @@ impl FaultInjector {
             }
             FaultKind::EffectFailure => self.fail_effect(),
             FaultKind::Upgrade => {
-                self.cluster.install(victim, NEXT_LEVELS);
+                self.cluster.install_version(victim, NEXT_LEVELS);
                 self.cluster.crash(victim);
                 self.schedule_end(FaultEnd::Start(victim));
             }
@@ -376,13 +376,13 @@ impl FaultInjector {
     }
 
     fn jump_clock(&mut self, machine: MachineNumber) {
-        let offset_us = self.rng.between(Duration::ZERO, JUMP_MAX).as_micros();
+        let offset_us = self.rng.between(Duration::ZERO, CLOCK_JUMP_MAX).as_micros();
         let offset_us = i64::try_from(offset_us).unwrap_or_default();
         self.cluster.jump_clock(machine, if self.rng.chance(500) { offset_us } else { -offset_us });
     }
 
     fn crash_in_call(&mut self, machine: MachineNumber) {
-        let drawn = (self.rng.choose(&CALLS), self.rng.choose(&CrashAt::ALL));
+        let drawn = (self.rng.choose(&NODE_CALLS), self.rng.choose(&CrashAt::ALL));
         if let (Some(call), Some(at)) = drawn {
             self.cluster.crash_agent_at(machine, CrashSpec { call, at });
         }
@@ -470,13 +470,13 @@ impl FaultInjector {
                 self.set_link(disk, FakeLink::Up).await;
                 self.disconnected_disks.remove(&disk);
             }
-            FaultEnd::FastDisk(machine) => self.cluster.slow_flushes(machine, Duration::ZERO),
+            FaultEnd::FastDisk(machine) => self.cluster.set_flush_duration(machine, Duration::ZERO),
             FaultEnd::FreeSpace(machine) => self.cluster.fill_log_disk(machine, None),
         }
     }
 
     /// Whether every machine is running, with no restart pending for a change of Raft membership.
-    pub(super) fn all_running(&self) -> bool {
+    pub(super) fn are_all_running(&self) -> bool {
         self.machines.iter().all(|machine| {
             !self.cluster.is_down(*machine)
                 && !self.cluster.needs_restart(*machine)
@@ -527,7 +527,7 @@ impl FaultInjector {
             self.cluster.cancel_agent_crash(machine);
             if self.upgrades {
                 // A single machine with the old version would keep the state level from rising.
-                self.cluster.install(machine, NEXT_LEVELS);
+                self.cluster.install_version(machine, NEXT_LEVELS);
                 self.cluster.crash(machine);
                 self.start(machine).await;
             }
@@ -536,7 +536,7 @@ impl FaultInjector {
 }
 
 /// The wire names of the node calls that the simulated clients cause.
-const CALLS: [&str; 11] = [
+const NODE_CALLS: [&str; 11] = [
     "disk.change-replica",
     "disk.grow",
     "disk.create",
@@ -573,10 +573,10 @@ const DISK_EFFECTS: [FakeStoreEffect; 6] = [
 mod tests {
     use gantry_model::rpc::calls::NodeCall;
 
-    use super::CALLS;
+    use super::NODE_CALLS;
 
     #[test]
     fn every_call_in_the_list_exists() {
-        assert!(CALLS.iter().all(|call| NodeCall::ALL.contains(call)), "{CALLS:?}");
+        assert!(NODE_CALLS.iter().all(|call| NodeCall::ALL.contains(call)), "{NODE_CALLS:?}");
     }
 }

@@ -124,7 +124,7 @@ impl Runner {
 }
 
 /// Returns the seeds that the command line selects.
-fn seeds(args: &Args) -> Vec<u64> {
+fn select_seeds(args: &Args) -> Vec<u64> {
     let first = args.seed.or(args.seed_base).unwrap_or_default();
     let n_seeds = if args.seed.is_some() { 1 } else { args.seeds };
     (first..first.saturating_add(n_seeds)).collect()
@@ -140,7 +140,7 @@ fn prove(args: &Args) -> io::Result<bool> {
                 found.insert(guard, format!("in a story: {}", story.violation));
             }
         } else if !found.contains_key(&guard) {
-            let runs = seeds(args).into_iter().map(|seed| (seed, Some(guard))).collect();
+            let runs = select_seeds(args).into_iter().map(|seed| (seed, Some(guard))).collect();
             found.extend(find_violations(&Runner::new(args, runs), true));
         }
         let text = found.get(&guard).map_or("NOTHING FOUND", String::as_str);
@@ -164,7 +164,7 @@ fn find_violations(runner: &Runner, stop_at_first: bool) -> BTreeMap<Guard, Stri
 
 /// Runs the seeds. Returns whether there were no violations.
 fn explore(args: &Args) -> io::Result<bool> {
-    let mut seeds = seeds(args);
+    let mut seeds = select_seeds(args);
     if (args.seed, args.seed_base) == (None, None) {
         let known: Vec<u64> = sim::REGRESSIONS.iter().map(|(seed, _)| *seed).collect();
         seeds.retain(|seed| !known.contains(seed));
@@ -177,22 +177,22 @@ fn explore(args: &Args) -> io::Result<bool> {
     runner.run(|_, run| {
         let mut totals = totals.lock();
         totals.add(run);
-        totals.violations += u64::from(is_idle(run));
+        totals.n_violations += u64::from(is_idle(run));
         drop(totals);
         // Stop if stdout is closed.
         print_outcome(run).is_err()
     });
     let totals = totals.into_inner();
-    let speed = totals.simulated.as_secs_f64() / begun.elapsed().as_secs_f64();
+    let speed = totals.simulated_time.as_secs_f64() / begun.elapsed().as_secs_f64();
     let mut out = io::stdout().lock();
     writeln!(out, "simulated time per second: {speed:.0} s on {} threads", runner.threads)?;
     writeln!(out, "{totals}")?;
-    Ok(totals.violations == 0)
+    Ok(totals.n_violations == 0)
 }
 
 /// Whether a regression seed no longer runs any client operation, and so cannot find anything.
 fn is_idle(run: &sim::Outcome) -> bool {
-    run.histories == 0 && sim::REGRESSIONS.iter().any(|(seed, _)| *seed == run.seed)
+    run.n_checked_submissions == 0 && sim::REGRESSIONS.iter().any(|(seed, _)| *seed == run.seed)
 }
 
 fn print_outcome(run: &sim::Outcome) -> io::Result<()> {

@@ -11,15 +11,15 @@ use super::FaultKind;
 pub struct Outcome {
     pub seed: u64,
     /// The duration of the run, in virtual time.
-    pub simulated: Duration,
+    pub simulated_time: Duration,
     /// The number of injected faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
     /// The number of jobs that the cluster accepted.
-    pub acknowledged: u64,
+    pub n_acknowledged_jobs: u64,
     /// The number of client submissions that were checked against the final state.
-    pub histories: u64,
+    pub n_checked_submissions: u64,
     /// The number of master terms.
-    pub takeovers: u64,
+    pub n_master_terms: u64,
     /// Descriptions of the violations that were found.
     pub violations: Vec<String>,
     /// A digest of the network trace. Two runs of the same seed have the same digest.
@@ -31,17 +31,17 @@ pub struct Outcome {
 pub struct Totals {
     pub seeds: u64,
     /// The total virtual time.
-    pub simulated: Duration,
+    pub simulated_time: Duration,
     /// The number of injected faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
     /// The number of jobs that the clusters accepted.
-    pub acknowledged: u64,
+    pub n_acknowledged_jobs: u64,
     /// The number of client submissions that were checked.
-    pub histories: u64,
+    pub n_checked_submissions: u64,
     /// The number of master terms.
-    pub takeovers: u64,
+    pub n_master_terms: u64,
     /// The number of violations.
-    pub violations: u64,
+    pub n_violations: u64,
     /// The runs' digests, combined so that order does not matter. It depends only on the seeds and
     /// the program.
     pub digest: u64,
@@ -51,11 +51,11 @@ impl Totals {
     /// Adds a run.
     pub fn add(&mut self, run: &Outcome) {
         self.seeds += 1;
-        self.simulated += run.simulated;
-        self.acknowledged += run.acknowledged;
-        self.histories += run.histories;
-        self.takeovers += run.takeovers;
-        self.violations += u64::try_from(run.violations.len()).unwrap_or(u64::MAX);
+        self.simulated_time += run.simulated_time;
+        self.n_acknowledged_jobs += run.n_acknowledged_jobs;
+        self.n_checked_submissions += run.n_checked_submissions;
+        self.n_master_terms += run.n_master_terms;
+        self.n_violations += u64::try_from(run.violations.len()).unwrap_or(u64::MAX);
         let (first, _) = run.digest.split_first_chunk().expect("it is longer");
         self.digest ^= u64::from_be_bytes(*first);
         for (kind, times) in &run.faults {
@@ -66,17 +66,17 @@ impl Totals {
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hours = self.simulated.as_secs_f64() / 3600.0;
+        let hours = self.simulated_time.as_secs_f64() / 3600.0;
         writeln!(f, "seeds: {}", self.seeds)?;
         writeln!(f, "simulated hours: {hours:.1}")?;
         writeln!(f, "faults:")?;
         for (kind, times) in &self.faults {
             writeln!(f, "  {:<20} {times}", kind.name())?;
         }
-        writeln!(f, "takeovers: {}", self.takeovers)?;
-        writeln!(f, "jobs acknowledged: {}", self.acknowledged)?;
-        writeln!(f, "histories: {}", self.histories)?;
+        writeln!(f, "takeovers: {}", self.n_master_terms)?;
+        writeln!(f, "jobs acknowledged: {}", self.n_acknowledged_jobs)?;
+        writeln!(f, "histories: {}", self.n_checked_submissions)?;
         writeln!(f, "digest: {:016x}", self.digest)?;
-        write!(f, "violations: {}", self.violations)
+        write!(f, "violations: {}", self.n_violations)
     }
 }

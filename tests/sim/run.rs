@@ -37,20 +37,20 @@ const IDLE_PERIOD: Duration = Duration::from_secs(15);
 /// Runs one seed. `without` names a guard to disable, to show that the guard is needed.
 #[must_use]
 pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
-    let simulation = || fault_injection::with_disabled(without, || simulate(simulation(seed)));
+    let simulation = || fault_injection::with_disabled(without, || simulate(run_simulation(seed)));
     let (outcome, panics) = panics::collect(simulation);
     let mut outcome = outcome.unwrap_or_else(|| Outcome { seed, ..Outcome::default() });
     outcome.violations.extend(panics);
     outcome
 }
 
-async fn simulation(seed: u64) -> Outcome {
+async fn run_simulation(seed: u64) -> Outcome {
     let begun = Instant::now();
     let mut rng = SimRng::new(derive_seed(seed, "simulation", 0));
     let config = RunConfig::draw(&mut rng);
     tracing::info!(?config, seed, "a cluster");
     let cluster =
-        SimCluster::build(seed, config.n_nodes, config.network.clone(), config.pool).await;
+        SimCluster::build(seed, config.n_nodes, config.network.clone(), config.pool_size).await;
     set_up(&cluster, &config);
     let history = History::default();
     let (close, closing) = watch::channel(false);
@@ -94,11 +94,11 @@ async fn simulation(seed: u64) -> Outcome {
     }
     Outcome {
         seed,
-        simulated: begun.elapsed(),
+        simulated_time: begun.elapsed(),
         faults: injector.counts,
-        acknowledged: u64::try_from(injector.cluster.state().jobs.len()).unwrap_or(u64::MAX),
-        histories: u64::try_from(history.len()).unwrap_or(u64::MAX),
-        takeovers: injector.cluster.n_terms(),
+        n_acknowledged_jobs: u64::try_from(injector.cluster.state().jobs.len()).unwrap_or(u64::MAX),
+        n_checked_submissions: u64::try_from(history.len()).unwrap_or(u64::MAX),
+        n_master_terms: injector.cluster.n_terms(),
         violations,
         digest: injector.cluster.trace_digest(),
     }
@@ -107,7 +107,7 @@ async fn simulation(seed: u64) -> Outcome {
 /// Submits the run's configuration changes. They race with the faults and are not retried.
 fn set_up(cluster: &SimCluster, config: &RunConfig) {
     let mut ops: Vec<OpCode> = Vec::new();
-    if config.witness {
+    if config.has_witness {
         ops.push(ops::witness(MachineNumber(config.n_nodes)).into());
     }
     if config.spreads_jobs {
@@ -134,7 +134,7 @@ async fn wait_for_recovery(
             let store = injector.cluster.store_of(leader);
             store.is_some_and(|store| store.snapshot().unfinished.is_empty())
         });
-        if n_busy > 0 || !idle || !injector.all_running() {
+        if n_busy > 0 || !idle || !injector.are_all_running() {
             idle_since = Instant::now();
         } else if idle_since.elapsed() > IDLE_PERIOD {
             return Vec::new();
@@ -143,7 +143,7 @@ async fn wait_for_recovery(
             let state = injector.cluster.leader().map(|_| injector.cluster.state());
             let unfinished =
                 state.map(|state| state.unfinished.iter().copied().collect::<Vec<_>>());
-            let all_run = injector.all_running();
+            let all_run = injector.are_all_running();
             return vec![format!(
                 "no peace after {RECOVERY_TIMEOUT:?}: {n_busy} clients wait, \
                  unfinished jobs: {unfinished:?}, all machines run: {all_run}"

@@ -11,8 +11,8 @@ use crate::{SimCluster, invariants};
 impl SimCluster {
     /// Returns the acknowledged jobs, except those that are archived as ended.
     async fn unarchived_jobs(&self, state: &ClusterState) -> BTreeSet<JobId> {
-        let mut current = self.acknowledged();
-        for id in self.acknowledged().into_iter().filter(|id| !state.jobs.contains_key(id)) {
+        let mut current = self.acknowledged_jobs();
+        for id in self.acknowledged_jobs().into_iter().filter(|id| !state.jobs.contains_key(id)) {
             match self.store().find_archived_job(id).await.expect("the history can be read") {
                 ArchiveLookup::Found(job) if job.status().is_final() && job.end.is_some() => {
                     current.remove(&id);

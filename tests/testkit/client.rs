@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 /// The ids of the jobs whose submission was acknowledged to a client.
-pub(crate) type Acknowledged = Arc<Mutex<BTreeSet<JobId>>>;
+pub(crate) type AcknowledgedJobs = Arc<Mutex<BTreeSet<JobId>>>;
 
 /// How a job ended, as its client saw it.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,7 +57,7 @@ pub struct SimClient {
     link: SimLink,
     id: NodeId,
     entry_node: NodeId,
-    acknowledged: Acknowledged,
+    acknowledged: AcknowledgedJobs,
 }
 
 impl std::fmt::Debug for SimClient {
@@ -85,7 +85,7 @@ impl SimClient {
         number: u64,
         role: Role,
         entry_node: NodeId,
-        acknowledged: Acknowledged,
+        acknowledged: AcknowledgedJobs,
     ) -> Self {
         let id = NodeId(derive_uuid(seed, "client", number));
         let boot = BootId(derive_uuid(seed, "client boot", number));

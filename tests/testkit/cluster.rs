@@ -28,7 +28,7 @@ use gantry_wire::{NodeId, Role, hex};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::client::{Acknowledged, SimClient};
+use crate::client::{AcknowledgedJobs, SimClient};
 use crate::configuration::first_entry;
 use crate::monitor::Monitor;
 use crate::ops::node_name;
@@ -53,7 +53,7 @@ pub struct SimCluster {
     pub(crate) monitor: Monitor,
     /// The monitor's task for each running Raft member.
     monitor_tasks: BTreeMap<MachineNumber, JoinHandle<()>>,
-    acknowledged: Acknowledged,
+    acknowledged_jobs: AcknowledgedJobs,
     next_client: AtomicU64,
 }
 
@@ -94,7 +94,7 @@ impl SimCluster {
             machines: Vec::new(),
             monitor: Monitor::default(),
             monitor_tasks: BTreeMap::new(),
-            acknowledged: Acknowledged::default(),
+            acknowledged_jobs: AcknowledgedJobs::default(),
             next_client: AtomicU64::new(0),
         };
         cluster.bootstrap().await;
@@ -289,7 +289,7 @@ impl SimCluster {
     }
 
     /// Installs a program version that supports these state levels. It runs from the next start.
-    pub fn install(&mut self, machine: MachineNumber, levels: Levels) {
+    pub fn install_version(&mut self, machine: MachineNumber, levels: Levels) {
         self.machine_mut(machine).levels = levels;
     }
 
@@ -400,7 +400,7 @@ impl SimCluster {
 
     /// The out-of-band management, which works even if the daemons are down.
     #[must_use]
-    pub fn management(&self) -> &OobManagement {
+    pub fn oob_management(&self) -> &OobManagement {
         &self.environment.management
     }
 
@@ -437,7 +437,7 @@ impl SimCluster {
         let number = self.next_client.fetch_add(1, Ordering::Relaxed);
         let environment = &self.environment;
         let entry_node = self.machine(entry_node).id();
-        let acknowledged = self.acknowledged.clone();
+        let acknowledged = self.acknowledged_jobs.clone();
         SimClient::new(
             &environment.network,
             environment.seed,
@@ -506,8 +506,8 @@ impl SimCluster {
 
     /// The ids of all jobs whose submission was acknowledged to a testkit client.
     #[must_use]
-    pub fn acknowledged(&self) -> BTreeSet<JobId> {
-        self.acknowledged.lock().clone()
+    pub fn acknowledged_jobs(&self) -> BTreeSet<JobId> {
+        self.acknowledged_jobs.lock().clone()
     }
 
     /// Waits for a condition.

@@ -86,14 +86,14 @@ impl SimCluster {
             running.power.cut_torn(tear_seed);
         }
         self.crash(machine);
-        self.management().mark_powered_off(self.machine(machine).name.as_str());
+        self.oob_management().mark_powered_off(self.machine(machine).name.as_str());
         let name = fake_backend_name(self.machine(machine).name.as_str());
-        self.guests().power_cut(&name).await.expect("a store in memory");
+        self.guests().cut_power(&name).await.expect("a store in memory");
         self.disks().cut_power(&name).await.expect("a store in memory");
     }
 
     /// Sets how long each flush of a machine's log takes.
-    pub fn slow_flushes(&self, machine: MachineNumber, duration: Duration) {
+    pub fn set_flush_duration(&self, machine: MachineNumber, duration: Duration) {
         self.machine(machine).set_flush_delay(duration);
     }
 

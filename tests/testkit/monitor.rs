@@ -50,7 +50,7 @@ impl Monitor {
 
     fn check(&self, store: &Store) {
         let state = store.snapshot();
-        let mut seen = self.seen();
+        let mut seen = self.observations();
         seen.n_states += 1;
         seen.terms.insert(state.term);
         let mut violations = exclusive_owners::check_state(&state);
@@ -80,16 +80,16 @@ impl Monitor {
 
     /// Returns the violations so far, and the number of states that were checked.
     pub(crate) fn report(&self) -> (Vec<String>, u64) {
-        let seen = self.seen();
+        let seen = self.observations();
         (seen.violations.clone(), seen.n_states)
     }
 
     /// The number of master terms that were seen.
     pub(crate) fn n_terms(&self) -> u64 {
-        u64::try_from(self.seen().terms.len()).unwrap_or(u64::MAX)
+        u64::try_from(self.observations().terms.len()).unwrap_or(u64::MAX)
     }
 
-    fn seen(&self) -> MutexGuard<'_, Observations> {
+    fn observations(&self) -> MutexGuard<'_, Observations> {
         self.0.lock()
     }
 }

@@ -76,12 +76,16 @@ fn repair_ops(
     } else {
         Vec::new()
     };
-    finish_growth(state, instance, &backends.disks).into_iter().chain(guest_repairs).collect()
+    growth_repair_op(state, instance, &backends.disks).into_iter().chain(guest_repairs).collect()
 }
 
 /// The command that completes a failed `grow-disk`. Without a failed job, a disk that is too small
 /// is a violation.
-fn finish_growth(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> Option<OpCode> {
+fn growth_repair_op(
+    state: &ClusterState,
+    instance: &Instance,
+    disks: &[FakeDisk],
+) -> Option<OpCode> {
     let disk = instance.disks.first()?;
     let grow = ops::grow(instance.name.as_str());
     let is_short = disks.iter().any(|found| found.disk == disk.uuid && found.size < disk.size);

@@ -39,7 +39,7 @@ impl FakeGuestStore {
     ///
     /// # Errors
     /// `Io` or `NoThread` if the store's records cannot be accessed.
-    pub async fn power_cut(&self, node: &str) -> Result<(), HvError> {
+    pub async fn cut_power(&self, node: &str) -> Result<(), HvError> {
         let node = node.to_owned();
         self.unsubscribe(&node);
         self.with_lock(move |view| {

@@ -66,14 +66,14 @@ fn a_failover_goes_to_the_node_that_is_named_or_chosen() {
     assert_eq!(shell.list("instance", "pnode,status"), "node1.t running");
 }
 
-const SMALL: &str = "-B memory=32 --no-nics";
+const SMALL_INSTANCE_OPTIONS: &str = "-B memory=32 --no-nics";
 
 /// Adds `instance1`, a real guest on node 1 that can move to any node.
 pub(super) fn with_guest(cluster: Cluster) -> Shell {
     let shell = Shell::new(cluster);
-    let image = shell.cluster.image();
+    let image = shell.cluster.write_guest_image();
     shell.run_ok(&format!(
-        "gnt-instance add -n node1 -H kvm -t sharedfile -s 4M {SMALL} --image {image} instance1"
+        "gnt-instance add -n node1 -H kvm -t sharedfile -s 4M {SMALL_INSTANCE_OPTIONS} --image {image} instance1"
     ));
     shell
 }
@@ -96,9 +96,9 @@ fn a_migration_goes_to_the_node_that_is_named_or_chosen() {
 fn a_guest_shows_its_console_and_boots_again() {
     require_qemu();
     let shell = Shell::new(Cluster::with_one_node());
-    let image = shell.cluster.image();
+    let image = shell.cluster.write_guest_image();
     shell.run_ok(&format!(
-        "gnt-instance add -H kvm -t file -s 4M {SMALL} --image {image} instance1"
+        "gnt-instance add -H kvm -t file -s 4M {SMALL_INSTANCE_OPTIONS} --image {image} instance1"
     ));
     shell.run_ok("gnt-instance console instance1 </dev/null | grep -m 1 TICK");
     shell.run_ok("gnt-instance reboot instance1");

@@ -3,7 +3,7 @@
 use super::Shell;
 use crate::fixture::Cluster;
 
-const NIC: &str = "nic.ip/1,nic.mode/1,nic.link/1,nic.network.name/1";
+const NIC_FIELDS: &str = "nic.ip/1,nic.mode/1,nic.link/1,nic.network.name/1";
 
 /// Connects the network `test` to both groups and gives `instance1` a second NIC in it.
 fn with_nic() -> Shell {
@@ -21,7 +21,7 @@ fn with_nic() -> Shell {
 #[test]
 fn a_nic_gets_the_first_free_address_and_the_link_of_its_network() {
     let shell = with_nic();
-    assert_eq!(shell.list("instance", NIC), "192.0.2.2 bridged br100 test");
+    assert_eq!(shell.list("instance", NIC_FIELDS), "192.0.2.2 bridged br100 test");
     assert_eq!(shell.list("network", "group_cnt,free_count"), "2 252");
     let again = "gnt-instance modify --net -1:add,ip=192.0.2.2,network=test instance1";
     assert!(shell.run_failing(again).contains("192.0.2.2"));
@@ -34,7 +34,7 @@ fn a_nic_that_moves_to_another_network_releases_its_address() {
     shell.run_ok("gnt-network add --network=198.51.100.0/24 test1");
     shell.run_ok("gnt-network connect --nic-parameters mode=bridged,link=br101 test1");
     shell.run_ok("gnt-instance modify --net -1:ip=none,network=test1 instance1");
-    assert_eq!(shell.list("instance", NIC), "- bridged br101 test1");
+    assert_eq!(shell.list("instance", NIC_FIELDS), "- bridged br101 test1");
     assert_eq!(shell.list("network", "name,free_count"), "test 253\ntest1 254");
 }
 

@@ -34,7 +34,7 @@ fn a_node_is_added_readded_and_removed() {
 #[test]
 fn a_candidate_takes_the_master_role_and_every_node_knows() {
     let shell = Shell::new(Cluster::with_voters(3));
-    let next = shell.cluster.nodes_except(shell.cluster.master(1))[0];
+    let next = shell.cluster.nodes_except(shell.cluster.query_master(1))[0];
     shell.run_on(next, "gnt-cluster master-failover").success();
     for node in 1..=3 {
         eventually("the new master is known", || {

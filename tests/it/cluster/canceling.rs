@@ -45,7 +45,7 @@ async fn wait_until_blocked(client: &SimClient, job: JobId) {
 }
 
 /// The jobs that wait for the lock of the second node, in queue order.
-async fn lock_queue(cluster: &SimCluster) -> Vec<JobId> {
+async fn query_lock_queue(cluster: &SimCluster) -> Vec<JobId> {
     let rows = cluster.client().query_locks().await.expect("the lock actor answers");
     let name = LockName::node(cluster.node(AGENT));
     let row = rows.into_iter().find(|row| row.name == name).expect("in the table");
@@ -54,12 +54,12 @@ async fn lock_queue(cluster: &SimCluster) -> Vec<JobId> {
 
 async fn wait_for_queue(cluster: &SimCluster, expected: &[JobId]) {
     for _ in 0..1_000 {
-        if lock_queue(cluster).await == expected {
+        if query_lock_queue(cluster).await == expected {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("the queue never is {expected:?}: {:?}", lock_queue(cluster).await);
+    panic!("the queue never is {expected:?}: {:?}", query_lock_queue(cluster).await);
 }
 
 fn status(cluster: &SimCluster, job: JobId) -> JobStatus {
@@ -80,7 +80,11 @@ fn a_job_that_waits_for_locks_ends_at_once_and_leaves_the_queue() {
         );
         assert!(start.elapsed() < Duration::from_secs(1));
         assert_eq!(status(&cluster, waiters[0]), JobStatus::Canceled);
-        assert_eq!(lock_queue(&cluster).await, waiters[1..], "its request is still in the queue");
+        assert_eq!(
+            query_lock_queue(&cluster).await,
+            waiters[1..],
+            "its request is still in the queue"
+        );
         client.wait(holder).await.expect_success();
         client.wait(waiters[1]).await.expect_success();
         cluster.assert_invariants().await;
@@ -167,7 +171,7 @@ fn cancel_with_crash(at: Option<usize>) -> Vec<String> {
         assert_eq!(fired, at.is_some());
         assert!(answer.is_success(), "crash {:?}: {answer:?}", points.last());
         assert_eq!(status(&cluster, waiter), JobStatus::Canceled, "crash {:?}", points.last());
-        assert_eq!(lock_queue(&cluster).await, [], "crash {:?}", points.last());
+        assert_eq!(query_lock_queue(&cluster).await, [], "crash {:?}", points.last());
         client.wait(holder).await.expect_success();
         cluster.assert_invariants().await;
         points
@@ -200,7 +204,7 @@ fn a_waiting_job_with_raised_priority_overtakes_the_others() {
         for waiter in &waiters {
             wait_until_blocked(&client, *waiter).await;
         }
-        assert_eq!(lock_queue(&cluster).await, [waiters[2], waiters[0], waiters[1]]);
+        assert_eq!(query_lock_queue(&cluster).await, [waiters[2], waiters[0], waiters[1]]);
         for waiter in &waiters {
             client.wait(*waiter).await.expect_success();
         }

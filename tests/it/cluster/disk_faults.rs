@@ -63,7 +63,7 @@ impl Case {
     }
 
     /// The indexes of those failpoints of a machine that surround an effect.
-    fn effect_failpoints(&self, victim: MachineNumber) -> Vec<usize> {
+    fn find_effect_failpoints(&self, victim: MachineNumber) -> Vec<usize> {
         let points = simulate(async {
             let cluster = self.set_up().await;
             cluster.arm(CrashPlan { victim, at: None, victim_runs_effects: false });
@@ -122,12 +122,12 @@ impl Case {
 
     fn fail_at_every_effect(&self) {
         for victim in [MASTER, PRIMARY, SECONDARY] {
-            for at in self.effect_failpoints(victim) {
+            for at in self.find_effect_failpoints(victim) {
                 simulate(self.crash(victim, at, false));
                 simulate(self.crash(victim, at, true));
             }
         }
-        for at in 0..self.effect_failpoints(MASTER).len() {
+        for at in 0..self.find_effect_failpoints(MASTER).len() {
             simulate(self.cut_link(at));
         }
     }

@@ -25,7 +25,7 @@ fn set_offline(machine: MachineNumber, offline: bool) -> NodeSetParams {
 async fn cut_power(cluster: &mut SimCluster, machine: MachineNumber) {
     cluster.crash(machine);
     let name = format!("node{}_example", machine.0);
-    cluster.guests().power_cut(&name).await.expect("an in-memory fake");
+    cluster.guests().cut_power(&name).await.expect("an in-memory fake");
     cluster.disks().cut_power(&name).await.expect("an in-memory fake");
 }
 
@@ -34,7 +34,7 @@ async fn guest_nodes(cluster: &SimCluster) -> Vec<String> {
     running.into_iter().map(|guest| guest.node).collect()
 }
 
-async fn column(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<Cell> {
+async fn query_column(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<Cell> {
     let table = cluster.client().query(resource, &[field], &[]).await.expect("a table");
     table.rows.into_iter().map(|mut row| row.remove(0)).collect()
 }
@@ -45,9 +45,9 @@ fn an_instance_migrates_to_its_secondary_and_fails_back() {
     simulate(async {
         let cluster = with_mirrored(1).await;
         let listed = |value: serde_json::Value| Cell::Value(value);
-        let secondaries = column(&cluster, Resource::Instance, "snodes").await;
+        let secondaries = query_column(&cluster, Resource::Instance, "snodes").await;
         assert_eq!(secondaries, [listed(serde_json::json!(["node1.example"]))]);
-        let secondary_instances = column(&cluster, Resource::Node, "sinst_list").await;
+        let secondary_instances = query_column(&cluster, Resource::Node, "sinst_list").await;
         let expected = [serde_json::json!(["web1"]), serde_json::json!([])].map(Cell::Value);
         assert_eq!(secondary_instances, expected);
         cluster.client().run_ok(ops::migrate("web1")).await;
@@ -162,7 +162,7 @@ fn a_guest_whose_target_dies_during_the_migration_is_restarted() {
                 client.submit_and_wait(ops::migrate("web1")).await
             });
             cluster.wait_until("the target dies", |cluster| cluster.is_down(SECOND)).await;
-            cluster.guests().power_cut("node2_example").await.expect("an in-memory fake");
+            cluster.guests().cut_power("node2_example").await.expect("an in-memory fake");
             cluster.disks().cut_power("node2_example").await.expect("an in-memory fake");
             cluster.client().run_ok(set_offline(SECOND, true)).await;
             assert_eq!(migration.await.expect("no panic").status, JobStatus::Error);

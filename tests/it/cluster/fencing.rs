@@ -96,7 +96,7 @@ fn a_partitioned_node_is_powered_off_first() {
         cluster.isolate(SECOND);
         wait_for_guest_on(&cluster, "node3_example").await;
         assert!(cluster.is_down(SECOND));
-        let commands = cluster.management().requests();
+        let commands = cluster.oob_management().requests();
         assert_eq!(commands, ["power-off node2.example", "power-status node2.example"]);
         cluster.assert_invariants().await;
     });
@@ -106,7 +106,7 @@ fn a_partitioned_node_is_powered_off_first() {
 fn an_instance_stays_if_its_machine_cannot_be_proven_off() {
     simulate(async {
         let cluster = with_auto_failover(3).await;
-        cluster.management().set_unresponsive("node2.example", true);
+        cluster.oob_management().set_unresponsive("node2.example", true);
         cluster.isolate(SECOND);
         tokio::time::sleep(Duration::from_secs(180)).await;
         assert_eq!(guest_nodes(&cluster).await, ["node2_example"], "the guest keeps running");
@@ -114,7 +114,7 @@ fn an_instance_stays_if_its_machine_cannot_be_proven_off() {
         assert!(statuses.len() >= 4 && statuses.iter().all(|status| *status == JobStatus::Error));
         assert!(!cluster.state().nodes[&cluster.node(SECOND)].offline);
         // Once the management controller answers again, the failover proceeds.
-        cluster.management().set_unresponsive("node2.example", false);
+        cluster.oob_management().set_unresponsive("node2.example", false);
         tokio::time::sleep(FAILOVER_TIMEOUT).await;
         wait_for_guest_on(&cluster, "node3_example").await;
         cluster.assert_invariants().await;
@@ -143,7 +143,7 @@ fn a_node_that_restarts_quickly_is_not_fenced() {
         cluster.restart(SECOND).await;
         tokio::time::sleep(FAILOVER_TIMEOUT).await;
         assert_eq!(guest_nodes(&cluster).await, ["node2_example"]);
-        assert_eq!(cluster.management().requests(), [""; 0]);
+        assert_eq!(cluster.oob_management().requests(), [""; 0]);
         cluster.assert_invariants().await;
     });
 }

@@ -73,7 +73,7 @@ fn upgrade_single_node(at: Option<usize>) -> Vec<String> {
     simulate(async {
         let mut cluster = SimCluster::new(21, 1).await;
         assert_eq!(cluster.state().level, STATE_LEVEL);
-        cluster.install(LEADER, NEXT_LEVELS);
+        cluster.install_version(LEADER, NEXT_LEVELS);
         cluster.restart_with_crash(crash_plan(at)).await;
         let points = finish_upgrade(&mut cluster, at).await;
         cluster.assert_invariants().await;
@@ -111,12 +111,12 @@ fn upgrade_three_nodes(at: Option<usize>) -> Vec<String> {
         let mut cluster = SimCluster::with_pool(22, 3, 3).await;
         cluster.wait_for_raft_members(3, 0).await;
         for upgraded in [OTHERS[0], LEADER] {
-            cluster.install(upgraded, NEXT_LEVELS);
+            cluster.install_version(upgraded, NEXT_LEVELS);
             cluster.restart(upgraded).await;
         }
         restore_leader(&cluster).await;
         cluster.arm(crash_plan(at));
-        cluster.install(OTHERS[1], NEXT_LEVELS);
+        cluster.install_version(OTHERS[1], NEXT_LEVELS);
         cluster.restart(OTHERS[1]).await;
         finish_upgrade(&mut cluster, at).await
     })

@@ -40,7 +40,7 @@ async fn three_voters(seed: u64) -> SimCluster {
 }
 
 async fn upgrade(cluster: &mut SimCluster, machine: MachineNumber) {
-    cluster.install(machine, NEXT_LEVELS);
+    cluster.install_version(machine, NEXT_LEVELS);
     cluster.restart(machine).await;
 }
 
@@ -110,7 +110,7 @@ fn levels(cluster: &SimCluster) -> BTreeMap<MachineNumber, u32> {
 }
 
 /// Upgrades a cluster node by node to the next version. Returns it and a digest of its trace.
-async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
+async fn run_rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
     let mut cluster = three_voters(seed).await;
     assert_eq!(cluster.state().level, STATE_LEVEL);
     upgrade(&mut cluster, SECOND).await;
@@ -164,7 +164,7 @@ async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
 #[test]
 fn the_level_stays_while_one_member_is_old_and_rises_when_the_last_is_upgraded() {
     simulate(async {
-        let (cluster, _) = rolling_upgrade(11).await;
+        let (cluster, _) = run_rolling_upgrade(11).await;
         let client = cluster.client();
         let end = client.run_ok(TestNext { note: "at last".into() }).await;
         assert_eq!(end.results, ["at last"]);
@@ -183,7 +183,7 @@ fn the_level_stays_while_one_member_is_old_and_rises_when_the_last_is_upgraded()
 
 #[test]
 fn an_upgrade_is_deterministic_for_a_seed() {
-    let run = |seed| simulate(async move { rolling_upgrade(seed).await.1 });
+    let run = |seed| simulate(async move { run_rolling_upgrade(seed).await.1 });
     let first = run(12);
     assert_eq!(first, run(12));
     assert_ne!(first, run(13));
@@ -192,8 +192,8 @@ fn an_upgrade_is_deterministic_for_a_seed() {
 #[test]
 fn a_downgraded_member_refuses_to_start_and_the_others_continue() {
     simulate(async {
-        let (mut cluster, _) = rolling_upgrade(14).await;
-        cluster.install(THIRD, STATE_LEVELS);
+        let (mut cluster, _) = run_rolling_upgrade(14).await;
+        cluster.install_version(THIRD, STATE_LEVELS);
         let error = cluster.try_restart(THIRD).await.expect_err("it does not know the level");
         let text = ErrorChain(&error).to_string();
         let expected = format!(

@@ -9,7 +9,7 @@ use gantry_tests::{MachineNumber, SimCluster, ops};
 const SECOND: MachineNumber = MachineNumber(2);
 
 /// One field of every row of a list, as text.
-async fn column(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<String> {
+async fn query_column(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<String> {
     let table = cluster.client().query(resource, &[field], &[]).await.expect("a table");
     let text = |cell: &Cell| match cell {
         Cell::Value(serde_json::Value::String(text)) => text.clone(),
@@ -23,7 +23,7 @@ async fn column(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<St
 async fn wait_for_column(cluster: &SimCluster, field: &str, expected: &[&str]) {
     let start = tokio::time::Instant::now();
     loop {
-        let actual = column(cluster, Resource::Instance, field).await;
+        let actual = query_column(cluster, Resource::Instance, field).await;
         if actual == expected {
             return;
         }
@@ -48,7 +48,7 @@ fn an_instance_lives_from_creation_to_removal() {
         assert_eq!(running.len(), 1);
         assert_eq!(running[0].node, "node2_example");
         wait_for_column(&cluster, "status", &["running"]).await;
-        assert_eq!(column(&cluster, Resource::Instance, "pnode").await, ["node2.example"]);
+        assert_eq!(query_column(&cluster, Resource::Instance, "pnode").await, ["node2.example"]);
 
         client.run_ok(ops::shutdown("web1")).await;
         assert_eq!(n_running(&cluster).await, 0);
@@ -64,7 +64,7 @@ fn an_instance_lives_from_creation_to_removal() {
 
         client.run_ok(ops::remove("web1")).await;
         assert_eq!(n_running(&cluster).await, 0);
-        assert_eq!(column(&cluster, Resource::Instance, "name").await, [""; 0]);
+        assert_eq!(query_column(&cluster, Resource::Instance, "name").await, [""; 0]);
         cluster.assert_invariants().await;
     });
 }
@@ -86,9 +86,9 @@ fn a_job_logs_its_progress_and_is_listed() {
         let serials: Vec<u64> = end.log.iter().map(|line| line.serial).collect();
         assert!(serials.is_sorted_by(|a, b| a < b), "{serials:?}");
         assert_eq!(end.results, [serde_json::json!(["node2.example"])]);
-        let ids = column(&cluster, Resource::Job, "id").await;
+        let ids = query_column(&cluster, Resource::Job, "id").await;
         assert!(ids.contains(&end.job.to_string()), "{ids:?}");
-        let summaries = column(&cluster, Resource::Job, "summary").await;
+        let summaries = query_column(&cluster, Resource::Job, "summary").await;
         assert!(summaries.contains(&r#"["INSTANCE_CREATE(web1)"]"#.to_owned()), "{summaries:?}");
     });
 }

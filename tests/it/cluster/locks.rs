@@ -28,7 +28,7 @@ fn span(record: &JobRecord) -> (Timestamp, Timestamp) {
     (record.ops[0].exec.expect("it ran"), record.end.expect("it ended"))
 }
 
-async fn spans(client: &SimClient, jobs: &[JobId]) -> Vec<(Timestamp, Timestamp)> {
+async fn query_spans(client: &SimClient, jobs: &[JobId]) -> Vec<(Timestamp, Timestamp)> {
     for job in jobs {
         client.wait(*job).await.expect_success();
     }
@@ -44,7 +44,7 @@ fn jobs_on_one_instance_run_one_after_the_other() {
         let client = cluster.client();
         let first = client.submit_one(ops::startup("web1")).await;
         let second = client.submit_one(ops::shutdown("web1")).await;
-        let spans = spans(&client, &[first, second]).await;
+        let spans = query_spans(&client, &[first, second]).await;
         assert!(spans[0].1 <= spans[1].0, "{spans:?}");
         cluster.assert_invariants().await;
     });
@@ -59,7 +59,7 @@ fn jobs_on_different_instances_run_at_the_same_time() {
             .submit_ops([ops::startup("web1"), ops::startup("web2")])
             .await
             .expect("accepted");
-        let spans = spans(&client, &jobs).await;
+        let spans = query_spans(&client, &jobs).await;
         assert!(spans[0].0 < spans[1].1 && spans[1].0 < spans[0].1, "{spans:?}");
         cluster.assert_invariants().await;
     });
@@ -163,7 +163,7 @@ fn a_restarted_leader_keeps_a_lock_until_its_job_has_ended() {
             .await;
         let waiter = client.submit_one(ops::shutdown("web1")).await;
         cluster.restart(MachineNumber(1)).await;
-        let spans = spans(&client, &[holder, waiter]).await;
+        let spans = query_spans(&client, &[holder, waiter]).await;
         assert!(spans[0].1 <= spans[1].0, "{spans:?}");
         cluster.assert_invariants().await;
     });

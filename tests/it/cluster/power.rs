@@ -47,7 +47,7 @@ fn powering_a_node_off_stops_its_guests_and_is_recorded() {
         assert_eq!(query_powered(&cluster).await, [Cell::Unavailable, Cell::Value(json!(false))]);
         let status = cluster.client().run_ok(power(OobAction::PowerStatus)).await;
         assert_eq!(status.results, [json!([[[0, "node2.example"], [0, {"powered": false}]]])]);
-        cluster.management().set_unresponsive("node2.example", true);
+        cluster.oob_management().set_unresponsive("node2.example", true);
         let silent = cluster.client().run_ok(power(OobAction::PowerStatus)).await;
         assert_eq!(silent.results, [json!([[[0, "node2.example"], [2, null]]])]);
     });
@@ -68,7 +68,7 @@ fn a_master_crash_does_not_repeat_the_power_off() {
             let end = cluster.client().wait(job).await;
             assert_eq!(end.status, JobStatus::Success, "{end:?}");
             assert!(cluster.is_down(SECOND));
-            let commands = cluster.management().requests();
+            let commands = cluster.oob_management().requests();
             let n_off = commands.iter().filter(|line| line.starts_with("power-off")).count();
             assert_eq!(n_off, 1, "{commands:?}");
         });

@@ -385,7 +385,7 @@ fn a_master_that_has_handed_over_serves_no_stale_reads() {
         let cluster = three_voters_and_regular_node(64).await;
         cluster.client().run_ok(ops::delay(1)).await;
         // Slow flushes delay its vote, so it learns late that there is a new leader.
-        cluster.slow_flushes(FIRST, Duration::from_millis(800));
+        cluster.set_flush_duration(FIRST, Duration::from_millis(800));
         let client = cluster.client();
         let new_master = cluster.node(SECOND);
         let handover =
@@ -399,7 +399,7 @@ fn a_master_that_has_handed_over_serves_no_stale_reads() {
             .await;
         assert!(is_leader(&cluster, FIRST), "the old leader has already stepped down");
         assert!(!cluster.store_of(FIRST).expect("a Raft member").holds_lease());
-        cluster.slow_flushes(FIRST, Duration::ZERO);
+        cluster.set_flush_duration(FIRST, Duration::ZERO);
         drop(handover.await.expect("no panic"));
         cluster.assert_invariants().await;
     });

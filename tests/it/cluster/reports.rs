@@ -21,7 +21,7 @@ fn create_large(name: &str) -> InstanceCreate {
 }
 
 /// Returns the free memory of both nodes, in MiB.
-async fn free_memory(cluster: &SimCluster) -> Vec<Cell> {
+async fn query_free_memory(cluster: &SimCluster) -> Vec<Cell> {
     let table = cluster.client().query(Resource::Node, &["mfree"], &[]).await.expect("a table");
     table.rows.into_iter().flatten().collect()
 }
@@ -38,7 +38,7 @@ fn a_node_does_not_overcommit_its_memory() {
         assert_eq!(end.status, JobStatus::Error);
         let fault = end.fault.expect("it says why");
         assert_eq!(fault.code, FaultCode::InsufficientResources, "{fault:?}");
-        assert_eq!(free_memory(&cluster).await[1], Cell::Value(json!(8 * 1024)));
+        assert_eq!(query_free_memory(&cluster).await[1], Cell::Value(json!(8 * 1024)));
         cluster.client().run_ok(ops::shutdown("web1")).await;
         cluster.client().run_ok(create_large("web3")).await;
         let end = cluster.client().submit_and_wait(ops::startup("web1")).await;
@@ -59,7 +59,7 @@ fn a_new_master_lists_the_nodes_that_have_not_reported_yet() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert_eq!(
-            free_memory(&cluster).await,
+            query_free_memory(&cluster).await,
             [json!(48 * 1024), json!(48 * 1024)].map(Cell::Value)
         );
 

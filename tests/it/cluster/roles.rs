@@ -46,18 +46,18 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 /// A message type with its receiver, its wire name and the access that it requires.
-struct Entry {
+struct MessageEntry {
     to: ActorPath,
     name: &'static str,
     access: Access,
 }
 
-fn entry<M: Message>(to: &ActorPath) -> Entry {
-    Entry { to: to.clone(), name: M::WIRE_NAME, access: M::ACCESS }
+fn entry<M: Message>(to: &ActorPath) -> MessageEntry {
+    MessageEntry { to: to.clone(), name: M::WIRE_NAME, access: M::ACCESS }
 }
 
 /// Lists every message of the cluster, each with a receiver that handles it.
-fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Vec<Entry> {
+fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Vec<MessageEntry> {
     let to = cluster_path();
     let locks = locks_path();
     let second = cluster.node(MachineNumber(2));
@@ -127,14 +127,14 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     ];
     let more = machine_messages(cluster).into_iter().chain(merge_messages(cluster));
     let more = more.chain(gateway_messages(&node, &guest));
-    entries.into_iter().chain(reports(&to)).chain(more).collect()
+    entries.into_iter().chain(report_messages(&to)).chain(more).collect()
 }
 
-fn reports(to: &ActorPath) -> [Entry; 3] {
+fn report_messages(to: &ActorPath) -> [MessageEntry; 3] {
     [entry::<Report>(to), entry::<ReportLocal>(to), entry::<ReportReplicas>(to)]
 }
 
-fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [Entry; 8] {
+fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [MessageEntry; 8] {
     [
         entry::<QueryStamp>(&cluster_path()),
         entry::<QueryUsage>(node),
@@ -147,7 +147,7 @@ fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [Entry; 8] {
     ]
 }
 
-fn merge_messages(cluster: &SimCluster) -> [Entry; 4] {
+fn merge_messages(cluster: &SimCluster) -> [MessageEntry; 4] {
     let to = cluster_path();
     let node = node_path(cluster.node(MachineNumber(2)));
     [
@@ -159,7 +159,7 @@ fn merge_messages(cluster: &SimCluster) -> [Entry; 4] {
 }
 
 /// Messages that act on a machine directly, without a job.
-fn machine_messages(cluster: &SimCluster) -> Vec<Entry> {
+fn machine_messages(cluster: &SimCluster) -> Vec<MessageEntry> {
     let node = node_path(cluster.node(MachineNumber(2)));
     vec![
         entry::<RunShell>(&node),
@@ -170,7 +170,7 @@ fn machine_messages(cluster: &SimCluster) -> Vec<Entry> {
 }
 
 /// Messages between Raft members. Other nodes do not run these actors.
-fn raft_member_messages() -> Vec<Entry> {
+fn raft_member_messages() -> Vec<MessageEntry> {
     let job_host = job_host_path();
     vec![
         entry::<RaftRequest>(&ActorPath::new("/raft").expect("a valid path")),
@@ -185,7 +185,7 @@ const STOLEN_ROLES: [Role; 5] =
     [Role::Candidate, Role::Node, Role::Admin, Role::Reader, Role::Console];
 
 /// Checks that every message sent with a revoked certificate is rejected.
-async fn check_stolen(cluster: &SimCluster, from: MachineNumber, entries: &[Entry]) {
+async fn check_stolen(cluster: &SimCluster, from: MachineNumber, entries: &[MessageEntry]) {
     for role in STOLEN_ROLES {
         for entry_node in [MachineNumber(1), MachineNumber(2), MachineNumber(4)] {
             let thief = cluster.client_with_stolen_keys(role, from, entry_node);
@@ -208,7 +208,7 @@ async fn check_stolen(cluster: &SimCluster, from: MachineNumber, entries: &[Entr
     }
 }
 
-fn envelope(entry: &Entry) -> Envelope {
+fn envelope(entry: &MessageEntry) -> Envelope {
     // The empty body is not a valid message, so an authorized request fails at decoding.
     Envelope::new(entry.to.clone(), entry.name.to_owned().into(), Bytes::new(), 5_000)
 }
@@ -217,7 +217,7 @@ async fn check_access(
     cluster: &SimCluster,
     role: Role,
     entry_node: MachineNumber,
-    entries: &[Entry],
+    entries: &[MessageEntry],
 ) {
     let client = cluster.client_as(role, entry_node);
     for entry in entries {

@@ -22,7 +22,7 @@ fn a_job_releases_its_locks_when_its_final_commit_times_out() {
         let client = cluster.client();
         let job = client.submit_one(ops::delay_on(leader, 5_000)).await;
         cluster.wait_for_state("it holds its lock", |state| state.locks.contains_key(&job)).await;
-        cluster.slow_flushes(leader, STALLED_FLUSH);
+        cluster.set_flush_duration(leader, STALLED_FLUSH);
         cluster.wait_for_state("it has ended", |state| !state.unfinished.contains(&job)).await;
         // The final commit times out after 30 s and its flush takes longer, so the actor is still
         // trying to place the job.
@@ -33,7 +33,7 @@ fn a_job_releases_its_locks_when_its_final_commit_times_out() {
         cluster.wait_until("its actor finds out", |cluster| !has_actor(cluster)).await;
         let held = client.query_locks().await.expect("an answer");
         assert!(held.iter().all(|row| row.owners.is_empty()), "{held:?}");
-        cluster.slow_flushes(leader, NORMAL_FLUSH);
+        cluster.set_flush_duration(leader, NORMAL_FLUSH);
         client.run_ok(ops::delay_on(leader, 10)).await;
         cluster.assert_invariants().await;
     });
@@ -47,7 +47,7 @@ fn jobs_continue_and_end_once_when_commits_are_late() {
         // Delay each log entry in turn, from the first one after the submission to past the job's
         // last one.
         for n_entries in 1..12 {
-            cluster.slow_flushes(leader, NORMAL_FLUSH);
+            cluster.set_flush_duration(leader, NORMAL_FLUSH);
             let client = cluster.client();
             let name = format!("web{n_entries}");
             let late_after = cluster.state().revision.0 + n_entries;
@@ -61,9 +61,9 @@ fn jobs_continue_and_end_once_when_commits_are_late() {
                     state.revision.0 >= late_after || (created && ended)
                 })
                 .await;
-            cluster.slow_flushes(leader, STALLED_FLUSH);
+            cluster.set_flush_duration(leader, STALLED_FLUSH);
             tokio::time::sleep(STALLED_FLUSH * 3).await;
-            cluster.slow_flushes(leader, NORMAL_FLUSH);
+            cluster.set_flush_duration(leader, NORMAL_FLUSH);
             job.await.expect("no panic").expect_success();
             cluster.assert_invariants().await;
         }
@@ -80,11 +80,11 @@ fn a_raft_member_with_a_slow_disk_restarts_after_a_crash_at_any_time() {
             cluster.wait_for_raft_members(3, 0).await;
             let client = cluster.client();
             client.run_ok(ops::delay(1)).await;
-            cluster.slow_flushes(second, Duration::from_millis(50));
+            cluster.set_flush_duration(second, Duration::from_millis(50));
             let jobs = client.submit_ops((0..40).map(|_| ops::delay(1))).await.expect("accepted");
             tokio::time::sleep(crash_after).await;
             cluster.crash(second);
-            cluster.slow_flushes(second, Duration::ZERO);
+            cluster.set_flush_duration(second, Duration::ZERO);
             cluster.restart(second).await;
             for job in jobs {
                 client.wait(job).await.expect_success();

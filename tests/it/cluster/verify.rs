@@ -19,13 +19,13 @@ async fn with_web1() -> SimCluster {
     cluster
 }
 
-async fn findings(cluster: &SimCluster) -> Vec<Finding> {
+async fn query_findings(cluster: &SimCluster) -> Vec<Finding> {
     let verdict = cluster.client().query_health(None).await.expect("the master answers");
     verdict.parts.into_iter().flat_map(|part| part.findings).collect()
 }
 
-async fn finding(cluster: &SimCluster, code: Code) -> Finding {
-    let reported = findings(cluster).await;
+async fn require_finding(cluster: &SimCluster, code: Code) -> Finding {
+    let reported = query_findings(cluster).await;
     reported
         .iter()
         .find(|finding| finding.problem.code == code)
@@ -50,7 +50,7 @@ fn jobs_that_succeed_never_cause_an_error() {
         };
         let poll_findings = async {
             loop {
-                let reported = findings(&cluster).await;
+                let reported = query_findings(&cluster).await;
                 assert!(reported.iter().all(|finding| !finding.problem.is_error), "{reported:?}");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
@@ -69,10 +69,10 @@ fn a_finding_is_dated_in_the_background_and_cleared_by_its_repair() {
         cluster.guests().crash_guest(instance).await.expect("dies");
         tokio::time::sleep(Duration::from_secs(600)).await;
         let now = client.query_health(None).await.expect("the master answers").now;
-        let since = finding(&cluster, Code::InstanceDown).await.since.expect("it is dated");
+        let since = require_finding(&cluster, Code::InstanceDown).await.since.expect("it is dated");
         assert!(now.seconds() - since.seconds() >= 580, "{since:?} {now:?}");
         client.run_ok(ops::startup("web1")).await;
-        assert_eq!(findings(&cluster).await, []);
+        assert_eq!(query_findings(&cluster).await, []);
     });
 }
 
@@ -83,10 +83,13 @@ fn a_dead_node_is_reported_and_then_the_job_that_took_it_offline() {
         let mut cluster = with_web1().await;
         cluster.crash(THIRD);
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert_eq!(finding(&cluster, Code::NodeRpc).await.object, cluster.name(THIRD).as_str());
+        assert_eq!(
+            require_finding(&cluster, Code::NodeRpc).await.object,
+            cluster.name(THIRD).as_str()
+        );
         let offline = NodeSetParams { offline: Some(true), force: true, ..ops::modify_node(THIRD) };
         cluster.client().run_ok(offline).await;
-        let cause = finding(&cluster, Code::InstanceBadNode).await.cause;
+        let cause = require_finding(&cluster, Code::InstanceBadNode).await.cause;
         assert!(cause.as_ref().is_some_and(|cause| cause.contains("NODE_SET_PARAMS")), "{cause:?}");
     });
 }
@@ -104,9 +107,9 @@ fn two_nodes_that_only_the_master_reaches_are_reported_until_they_reach_each_oth
             Vec::from_iter(network_findings.map(|finding| finding.object))
         };
         let both = [SECOND, THIRD].map(|machine| cluster.name(machine).to_string());
-        assert_eq!(unreachable_nodes(findings(&cluster).await), both);
+        assert_eq!(unreachable_nodes(query_findings(&cluster).await), both);
         cluster.heal(SECOND, THIRD);
-        assert_eq!(unreachable_nodes(findings(&cluster).await), [""; 0]);
+        assert_eq!(unreachable_nodes(query_findings(&cluster).await), [""; 0]);
     });
 }
 

@@ -122,14 +122,14 @@ impl<'a> Comparison<'a> {
         old: &'a Map<String, Value>,
         new: &'a Map<String, Value>,
     ) {
-        let old_variants = self.variants(true, old);
-        let new_variants = self.variants(false, new);
+        let old_variants = self.parse_variants(true, old);
+        let new_variants = self.parse_variants(false, new);
         match (old_variants, new_variants) {
             (Some(old), Some(new)) => return self.compare_variants(path, &old, &new),
             (None, None) => {}
             _ => return self.report(path, Change::TypeChanged),
         }
-        if types(old) != types(new) {
+        if allowed_types(old) != allowed_types(new) {
             return self.report(path, Change::TypeChanged);
         }
         self.compare_fields(path, old, new);
@@ -158,8 +158,8 @@ impl<'a> Comparison<'a> {
     ) {
         let old_fields = properties(old);
         let new_fields = properties(new);
-        let old_required = required(old);
-        let new_required = required(new);
+        let old_required = required_fields(old);
+        let new_required = required_fields(new);
         for (name, old_field) in &old_fields {
             let field_path = format!("{path}.{name}");
             let Some(new_field) = new_fields.get(name) else {
@@ -228,12 +228,12 @@ impl<'a> Comparison<'a> {
 
     /// Returns the variants of an enum as serde writes it: each is a plain name, or an object whose
     /// only field is the name. Returns `None` if `schema` is not an enum.
-    fn variants(&self, is_old: bool, schema: &'a Map<String, Value>) -> Option<Variants<'a>> {
+    fn parse_variants(&self, is_old: bool, schema: &'a Map<String, Value>) -> Option<Variants<'a>> {
         let root = if is_old { self.old } else { self.new };
         let mut variants = BTreeMap::new();
         for option in schema.get("oneOf")?.as_array()? {
             let option = resolve(root, option).as_object()?;
-            if let Some(names) = names(option) {
+            if let Some(names) = constant_names(option) {
                 variants.extend(names.into_iter().map(|name| (name, None)));
             } else {
                 let fields = properties(option);
@@ -263,7 +263,7 @@ fn resolve<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     }
 }
 
-fn names(schema: &Map<String, Value>) -> Option<Vec<String>> {
+fn constant_names(schema: &Map<String, Value>) -> Option<Vec<String>> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     match (schema.get("const"), schema.get("enum")) {
         (Some(name), _) => text(name).map(|name| vec![name]),
@@ -273,7 +273,7 @@ fn names(schema: &Map<String, Value>) -> Option<Vec<String>> {
 }
 
 /// Returns the types and constant values that `schema` allows.
-fn types(schema: &Map<String, Value>) -> BTreeSet<String> {
+fn allowed_types(schema: &Map<String, Value>) -> BTreeSet<String> {
     ["type", "enum", "const"]
         .into_iter()
         .filter_map(|key| schema.get(key))
@@ -289,7 +289,7 @@ fn properties(schema: &Map<String, Value>) -> BTreeMap<String, &Value> {
     fields.into_iter().flatten().map(|(name, value)| (name.clone(), value)).collect()
 }
 
-fn required(schema: &Map<String, Value>) -> BTreeSet<String> {
+fn required_fields(schema: &Map<String, Value>) -> BTreeSet<String> {
     let names = schema.get("required").and_then(Value::as_array);
     names.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }

@@ -36,7 +36,7 @@ impl Formats {
     }
 
     /// Returns one document with all formats, in which each named type is defined once.
-    pub(super) fn document(mut self) -> Value {
+    pub(super) fn into_document(mut self) -> Value {
         let mut types = self.generator.take_definitions(true);
         types.values_mut().for_each(strip_annotations);
         json!({ "formats": self.formats, "$defs": types })

@@ -37,7 +37,7 @@ fn formats() -> Value {
         .with::<SegmentSeal>("history-seal", HISTORY_VERSION)
         .with::<RaftRequest>("raft-request", WIRE_VERSION)
         .with::<RaftReply>("raft-reply", WIRE_VERSION)
-        .document()
+        .into_document()
 }
 
 #[test]

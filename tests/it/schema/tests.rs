@@ -9,10 +9,10 @@ use super::compare::{Change, compare};
 use super::lock::{CURRENT_FILE, Formats, RELEASED_FILE, verify};
 
 fn formats_of<T: JsonSchema>(version: u32) -> Value {
-    Formats::default().with::<T>("test", version).document()
+    Formats::default().with::<T>("test", version).into_document()
 }
 
-fn changes<A: JsonSchema, B: JsonSchema>() -> Vec<(String, Change)> {
+fn find_changes<A: JsonSchema, B: JsonSchema>() -> Vec<(String, Change)> {
     let found = compare(&formats_of::<A>(1), &formats_of::<B>(1), "test");
     found
         .into_iter()
@@ -82,32 +82,32 @@ versions! {
 
 #[test]
 fn an_added_optional_field_is_compatible() {
-    assert_eq!(changes::<base::Outer, optional_field_added::Outer>(), []);
+    assert_eq!(find_changes::<base::Outer, optional_field_added::Outer>(), []);
 }
 
 #[test]
 fn a_removed_optional_field_is_incompatible() {
-    let found = changes::<optional_field_added::Outer, base::Outer>();
+    let found = find_changes::<optional_field_added::Outer, base::Outer>();
     assert!(found.contains(&("$.more".into(), Change::FieldRemoved)), "{found:?}");
     assert!(found.contains(&("$.inner.later".into(), Change::FieldRemoved)), "{found:?}");
 }
 
 #[test]
 fn an_added_required_field_is_reported_once_per_type() {
-    let found = changes::<base::Outer, required_field_added::Outer>();
+    let found = find_changes::<base::Outer, required_field_added::Outer>();
     assert_eq!(found, [("$.inner.must".into(), Change::RequiredFieldAdded)]);
 }
 
 #[test]
 fn a_renamed_field_is_removed_and_required() {
-    let found = changes::<base::Outer, field_renamed::Outer>();
+    let found = find_changes::<base::Outer, field_renamed::Outer>();
     assert!(found.contains(&("$.id".into(), Change::FieldRemoved)), "{found:?}");
     assert!(found.contains(&("$.uuid".into(), Change::RequiredFieldAdded)), "{found:?}");
 }
 
 #[test]
 fn a_retyped_field_is_incompatible_even_between_numbers() {
-    let found = changes::<base::Outer, field_retyped::Outer>();
+    let found = find_changes::<base::Outer, field_retyped::Outer>();
     for (path, change) in [
         ("$.id", Change::ConstraintChanged),
         ("$.inner.text", Change::TypeChanged),
@@ -119,7 +119,7 @@ fn a_retyped_field_is_incompatible_even_between_numbers() {
 
 #[test]
 fn added_removed_or_changed_variants_are_incompatible() {
-    let found = changes::<base::Outer, variants_changed::Outer>();
+    let found = find_changes::<base::Outer, variants_changed::Outer>();
     for (path, change) in [
         ("$.kind.tuple", Change::VariantRemoved),
         ("$.kind.other", Change::VariantAdded),
@@ -131,7 +131,7 @@ fn added_removed_or_changed_variants_are_incompatible() {
 
 #[test]
 fn a_field_that_becomes_required_is_incompatible() {
-    let found = changes::<base::Outer, became_required::Outer>();
+    let found = find_changes::<base::Outer, became_required::Outer>();
     assert!(found.contains(&("$.inner.maybe".into(), Change::BecameRequired)), "{found:?}");
 }
 

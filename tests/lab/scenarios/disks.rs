@@ -1,7 +1,7 @@
 //! Checks the contents of disks: a new disk is zeroed, a copy keeps every byte, and the node never
 //! interprets a guest's data.
 
-use gantry_lab::{DiskModel, Hardware, Machine, boot, form_cluster, setting};
+use gantry_lab::{DiskModel, Hardware, Machine, boot, form_cluster, number_from_env};
 
 const ADD: &str = "gantry instance add --no-nics --no-install";
 
@@ -42,8 +42,8 @@ fn random_operations_keep_every_byte() {
     }
     lab1.run("gantry repository add --key-file /srv/key --keep-last 1 main /srv/shared/backups");
     let nodes = [("lab1", &*lab1), ("lab2", &*lab2)];
-    let mut model = DiskModel::new(nodes, &["plain", "thin", "file"], setting("SEED", 1));
-    for _ in 0..setting("ROUNDS", 4) {
+    let mut model = DiskModel::new(nodes, &["plain", "thin", "file"], number_from_env("SEED", 1));
+    for _ in 0..number_from_env("ROUNDS", 4) {
         model.run_round();
     }
 }

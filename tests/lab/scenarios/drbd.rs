@@ -4,12 +4,13 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-pub(crate) const STATE: &str = r"drbdsetup events2 --now all | tr '\n' ' '";
-pub(crate) const IN_SYNC: &str = "role:Primary .*connection:Connected role:Secondary \
+pub(crate) const STATE_COMMAND: &str = r"drbdsetup events2 --now all | tr '\n' ' '";
+pub(crate) const IN_SYNC_PATTERN: &str = "role:Primary .*connection:Connected role:Secondary \
     .* disk:UpToDate .*Established peer-disk:UpToDate";
 
-const HEALTH: &str = "gantry instance list --no-headers -o disk_health web1";
-const NODES: &str = "gantry instance list --no-headers --separator=: -o pnode,snodes,status web1";
+const HEALTH_COMMAND: &str = "gantry instance list --no-headers -o disk_health web1";
+const NODES_COMMAND: &str =
+    "gantry instance list --no-headers --separator=: -o pnode,snodes,status web1";
 
 pub(crate) fn cluster<const N: usize>() -> [Machine; N] {
     let machines = boot(Hardware::Plain);
@@ -28,7 +29,7 @@ fn cluster_with_guest<const N: usize>() -> [Machine; N] {
 
 #[track_caller]
 pub(crate) fn assert_in_sync(primary: &Machine) {
-    primary.run(STATE).assert_matches(IN_SYNC);
+    primary.run(STATE_COMMAND).assert_matches(IN_SYNC_PATTERN);
 }
 
 /// Removes `web1`, then checks that nothing is left of it and that no kernel logged a fault.
@@ -127,9 +128,9 @@ fn replicas_are_replaced_while_the_guest_runs() {
     lab1.run("gantry instance replace-disks -n lab1 web1");
     lab3.run("lvs --noheadings").assert_is("");
     lab1.run("gantry node evacuate -f -s lab1");
-    lab1.run(NODES).assert_is("lab2.example:lab3.example:running");
+    lab1.run(NODES_COMMAND).assert_is("lab2.example:lab3.example:running");
     lab1.run("gantry instance move -f -n lab1:lab2 web1");
-    lab1.run(NODES).assert_is("lab1.example:lab2.example:running");
+    lab1.run(NODES_COMMAND).assert_is("lab1.example:lab2.example:running");
 
     lab1.run("gantry instance reboot -t soft web1");
     lab1.wait_for_guest_boot(2);
@@ -156,13 +157,13 @@ fn harep_replaces_storage_that_has_failed() {
 fn a_secondary_node_replicates_again_after_a_power_failure() {
     let [lab1, mut lab2] = cluster_with_guest();
     lab2.power_off();
-    lab1.wait_for(HEALTH, "disconnected");
+    lab1.wait_for(HEALTH_COMMAND, "disconnected");
 
     lab2.power_on();
     // Something else loads the module first, with the wrong helper.
     lab2.run("modprobe drbd");
     lab2.start_daemon();
-    lab1.wait_for(STATE, IN_SYNC);
+    lab1.wait_for(STATE_COMMAND, IN_SYNC_PATTERN);
     remove_and_check(&[&lab1, &lab2]);
 }
 
@@ -171,7 +172,7 @@ fn a_secondary_node_replicates_again_after_a_power_failure() {
 fn a_failover_to_an_outdated_replica_needs_force_and_ends_in_a_split_brain() {
     let [lab1, mut lab2, lab3] = cluster_with_guest();
     lab3.run("ip route add blackhole 198.51.100.2");
-    lab3.wait_for(STATE, " disk:Outdated");
+    lab3.wait_for(STATE_COMMAND, " disk:Outdated");
     lab1.assert_fails(
         "gantry instance migrate -f web1",
         "does not reach the other one|not in sync|lacks",
@@ -190,7 +191,7 @@ fn a_failover_to_an_outdated_replica_needs_force_and_ends_in_a_split_brain() {
     lab2.power_on();
     lab2.start_daemon();
     lab1.run("gantry node modify -f --offline no lab2");
-    lab1.wait_for(HEALTH, "standalone");
+    lab1.wait_for(HEALTH_COMMAND, "standalone");
     lab1.run("gantry instance resolve-split-brain -f --keep lab3 web1");
     assert_in_sync(&lab3);
     remove_and_check(&[&lab1, &lab2, &lab3]);

@@ -41,7 +41,7 @@ impl<'a> Guest<'a> {
         assert!(self.succeeds(&format!("{up}; ip address add {address}/24 dev {interface}")));
     }
 
-    fn reaches(&self, address: &str) -> bool {
+    fn can_reach(&self, address: &str) -> bool {
         self.succeeds(&format!("ping -c 3 -W 3 {address}"))
     }
 
@@ -112,10 +112,10 @@ fn vlans_keep_guests_apart_also_after_hotplug_and_migration() {
     one.configure("eth0", "10.1.0.1");
 
     let check = || {
-        assert!(two.reaches("10.3.0.1"), "a VLAN of the trunk");
-        assert!(!two.reaches("10.1.0.1"), "a tag that the trunk lacks");
-        assert!(!two.reaches("192.0.2.71"), "another access VLAN");
-        assert!(!two.reaches("192.0.2.1"), "the network of the nodes");
+        assert!(two.can_reach("10.3.0.1"), "a VLAN of the trunk");
+        assert!(!two.can_reach("10.1.0.1"), "a tag that the trunk lacks");
+        assert!(!two.can_reach("192.0.2.71"), "another access VLAN");
+        assert!(!two.can_reach("192.0.2.1"), "the network of the nodes");
     };
     check();
     lab1.run("gantry instance migrate -f two");
@@ -142,8 +142,8 @@ fn open_vswitch_puts_a_guest_into_its_vlan() {
     let [lab] = kvm_cluster();
     start_switch(&lab);
     let guest = Guest::start(&lab, "one", "--net 0:mode=openvswitch,link=ovs,vlan=100", "10.9.0.2");
-    assert!(guest.reaches("10.9.0.100"));
-    assert!(!guest.reaches("10.9.0.200"));
+    assert!(guest.can_reach("10.9.0.100"));
+    assert!(!guest.can_reach("10.9.0.200"));
 }
 
 #[test]
@@ -163,10 +163,10 @@ fn a_routed_guest_uses_its_table_and_keeps_its_gateway_after_a_migration() {
     let options = "-t drbd -n lab1:lab2 --net 0:mode=routed,link=100,ip=10.7.0.5";
     let guest = Guest::start(&lab1, "one", options, "10.7.0.5");
     assert!(guest.succeeds("ip route add default via 10.7.0.1"));
-    assert!(guest.reaches("203.0.113.1"));
+    assert!(guest.can_reach("203.0.113.1"));
 
     lab1.run("gantry instance migrate -f one");
-    assert!(guest.reaches("203.0.113.1"));
+    assert!(guest.can_reach("203.0.113.1"));
     lab1.wait_for("ip rule show table 100 | wc -l", "^1$");
 }
 

@@ -19,7 +19,7 @@ fn cluster_on_nfs(options: &str) -> [Machine; 2] {
 }
 
 /// Returns a script that writes to the instance's disk on its current primary node.
-fn write_script(master: &Machine, instance: &str) -> String {
+fn disk_write_command(master: &Machine, instance: &str) -> String {
     let device = master.run(&format!("gantry instance activate-disks {instance} | cut -d: -f3"));
     format!("dd if=/dev/urandom of={} count=1 oflag=direct conv=nocreat", device.text())
 }
@@ -30,7 +30,7 @@ fn an_old_node_that_keeps_an_image_open_is_refused_or_blocklisted() {
     let [lab1, lab2] = crate::shared::cluster_with_ceph();
     lab1.run("gantry cluster modify --enabled-hypervisors fake");
     lab1.add_guest("-t rbd -n lab2 -s 4M --no-start");
-    let write = write_script(&lab1, "web1");
+    let write = disk_write_command(&lab1, "web1");
     lab2.run("setsid -f sleep 1h </dev/rbd0 >/dev/null 2>&1");
 
     lab1.assert_fails("gantry instance modify --new-primary lab1 web1", "in use");
@@ -65,12 +65,12 @@ fn ceph_rejects_the_old_node_but_not_its_other_guests() {
     lab1.run("gantry cluster modify --enabled-hypervisors fake");
     lab1.add_guest("-t rbd -n lab2 -s 4M");
     lab1.run("gantry instance add --no-nics --image /srv/tiny.img -t rbd -n lab2 -s 4M web2");
-    let [write_moved, write_other] = ["web1", "web2"].map(|name| write_script(&lab1, name));
+    let [write_moved, write_other] = ["web1", "web2"].map(|name| disk_write_command(&lab1, name));
     lab2.run(&write_moved);
     lab2.run("pkill -STOP -fx 'gantry daemon'");
 
     lab1.run(FAILOVER).assert_matches("blocklisted");
-    lab1.run(&write_script(&lab1, "web1"));
+    lab1.run(&disk_write_command(&lab1, "web1"));
     lab2.assert_fails(&write_moved, "error");
     lab2.run(&write_other);
 }

@@ -9,7 +9,7 @@ const SERVER_PACKAGES: &str = "systemd-sysv dbus ifupdown iproute2 procps openss
 const SITE: &str = "cloud.debian.org";
 
 /// Returns the indented code blocks of the README section that starts with `heading`.
-fn code_blocks<const N: usize>(heading: &str) -> [String; N] {
+fn read_code_blocks<const N: usize>(heading: &str) -> [String; N] {
     let readme = std::fs::read_to_string(repository().join("README.md")).expect("can be read");
     let section =
         readme.split("\n## ").find(|section| section.starts_with(heading)).expect(heading);
@@ -60,7 +60,7 @@ fn boot_server(network: &Network, image: &str, site: &TempDir, number: u8) -> Co
 #[ignore = "needs the lab, and systemd-container"]
 fn the_first_cluster_ends_in_an_ssh_login() {
     let [build, install, nic_down, interfaces, bridge, init, add_node, join, add_guest, log_in] =
-        code_blocks("Your first cluster");
+        read_code_blocks("Your first cluster");
     assert_eq!(build, "cargo build --release");
     let (_, packages) = install.split_once("apt install ").expect("it names the packages");
     let image = Shell::host().run(&format!("tests/lab/debian {SERVER_PACKAGES} {packages}"));
@@ -94,7 +94,7 @@ fn the_first_cluster_ends_in_an_ssh_login() {
 #[test]
 #[ignore = "needs the lab"]
 fn the_two_commands_need_only_rust_and_a_c_compiler() {
-    let [demo, test] = code_blocks("Two commands");
+    let [demo, test] = read_code_blocks("Two commands");
     let host = Shell::host();
     let image = host.run("tests/lab/debian gcc libc6-dev");
     let directory = TempDir::with_prefix_in("gantry-lab-", "/var/tmp").expect("a directory");

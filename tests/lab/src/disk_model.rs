@@ -58,7 +58,7 @@ impl<'a> DiskModel<'a> {
             disks: [vec![0; 3 * MIB], vec![0; MIB]],
             backup: Content::default(),
         };
-        model.gantry(&format!(
+        model.run_gantry(&format!(
             "instance add -H fake --no-install --no-nics -t {} -n {} --disk 0:size=3M \
              --disk 1:size=1M,name=data web1",
             model.template, nodes[0].0
@@ -100,35 +100,40 @@ impl<'a> DiskModel<'a> {
             Operation::Move if self.template == "sharedfile" => self.convert(),
             Operation::Move => {
                 self.primary = 1 - self.primary;
-                self.gantry(&format!("instance move -f -n {} web1", self.nodes[self.primary].0));
+                self.run_gantry(&format!(
+                    "instance move -f -n {} web1",
+                    self.nodes[self.primary].0
+                ));
             }
             Operation::ExportAndImport => {
                 let node = self.nodes[self.rng.usize(..2)].0;
-                self.gantry(&format!("backup export --raw --remove-instance -f -n {node} web1"));
+                self.run_gantry(&format!(
+                    "backup export --raw --remove-instance -f -n {node} web1"
+                ));
                 self.create("backup import");
             }
             Operation::BackUp => {
-                self.gantry("backup create web1");
+                self.run_gantry("backup create web1");
                 self.backup = self.disks.clone();
             }
-            Operation::Prune => self.gantry("backup prune -f"),
+            Operation::Prune => self.run_gantry("backup prune -f"),
             Operation::Restore => {
-                self.gantry("instance remove -f web1");
+                self.run_gantry("instance remove -f web1");
                 self.create("backup restore");
                 self.disks = self.backup.clone();
             }
             Operation::RestoreDisks => {
-                self.gantry("backup restore-disks -f --from web1 web1");
+                self.run_gantry("backup restore-disks -f --from web1 web1");
                 self.overwrite(self.backup.clone());
             }
             Operation::DetachAndAttach => {
-                self.gantry("instance modify --no-hotplug --disk 1:detach web1");
-                self.gantry("instance modify --no-hotplug --disk attach:name=data web1");
+                self.run_gantry("instance modify --no-hotplug --disk 1:detach web1");
+                self.run_gantry("instance modify --no-hotplug --disk attach:name=data web1");
             }
         }
     }
 
-    fn gantry(&self, arguments: &str) {
+    fn run_gantry(&self, arguments: &str) {
         self.nodes[0].1.run(&format!("gantry {arguments}"));
     }
 
@@ -136,21 +141,21 @@ impl<'a> DiskModel<'a> {
         self.primary = self.rng.usize(..2);
         self.template = self.templates[self.rng.usize(..self.templates.len())];
         let node = self.nodes[self.primary].0;
-        self.gantry(&format!("{command} --no-start -t {} -n {node} web1", self.template));
+        self.run_gantry(&format!("{command} --no-start -t {} -n {node} web1", self.template));
     }
 
     fn convert(&mut self) {
         let others: Vec<_> =
             self.templates.iter().filter(|other| **other != self.template).collect();
         self.template = self.rng.choice(others).expect("there are two templates");
-        self.gantry(&format!("instance modify -t {} web1", self.template));
+        self.run_gantry(&format!("instance modify -t {} web1", self.template));
     }
 
     fn grow(&mut self) {
         let index = self.rng.usize(..2);
         let mib = self.disks[index].len().div_ceil(MIB) + self.rng.usize(1..4);
         if mib * MIB < SIZE_MAX {
-            self.gantry(&format!("instance grow-disk --absolute web1 {index} {mib}M"));
+            self.run_gantry(&format!("instance grow-disk --absolute web1 {index} {mib}M"));
             self.disks[index].resize(mib * MIB, 0);
         }
     }
@@ -178,14 +183,14 @@ impl<'a> DiskModel<'a> {
             self.convert();
             self.compare_and_write();
         }
-        self.gantry("instance snapshot web1 before");
+        self.run_gantry("instance snapshot web1 before");
         let before = self.disks.clone();
         if self.rng.bool() {
             self.grow();
         }
         self.compare_and_write();
-        self.gantry("instance revert-snapshot -f web1 before");
-        self.gantry("instance remove-snapshot -f web1 before");
+        self.run_gantry("instance revert-snapshot -f web1 before");
+        self.run_gantry("instance remove-snapshot -f web1 before");
         self.overwrite(before);
     }
 

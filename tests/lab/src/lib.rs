@@ -23,6 +23,6 @@ pub use machine::{Hardware, Machine, boot};
 pub use shell::{Output, Shell, repository};
 
 /// Reads a number from an environment variable, such as `SEED`.
-pub fn setting(variable: &str, default: u64) -> u64 {
+pub fn number_from_env(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
 }

@@ -14,9 +14,10 @@ use tempfile::TempDir;
 use crate::recording::{Call, Observation, Recording};
 
 /// The placeholder for [`Session::directory`] in a recording.
-const DIRECTORY: &str = "$DIR";
+const DIRECTORY_PLACEHOLDER: &str = "$DIR";
 
-const HINT: &str = "if the change is intended, run `GANTRY_BLESS=1 cargo xtask lab recordings`";
+const BLESS_HINT: &str =
+    "if the change is intended, run `GANTRY_BLESS=1 cargo xtask lab recordings`";
 
 /// Records or replays the commands of one test. Commands must run one at a time.
 pub struct Session {
@@ -68,13 +69,13 @@ impl Session {
     /// Checks that a file that the backend wrote equals the one that the real tool accepted.
     pub fn check_file(&self, path: &Path) {
         let content = std::fs::read_to_string(path).expect("the backend wrote the file");
-        let content = self.generalize(&content);
-        let name = self.generalize(&path.to_string_lossy());
+        let content = self.insert_placeholder(&content);
+        let name = self.insert_placeholder(&path.to_string_lossy());
         let files = &mut self.state().recording.files;
         if self.is_recording() {
             files.insert(name, content);
         } else {
-            assert_eq!(Some(&content), files.get(&name), "{name} has changed; {HINT}");
+            assert_eq!(Some(&content), files.get(&name), "{name} has changed; {BLESS_HINT}");
         }
     }
 
@@ -85,7 +86,7 @@ impl Session {
             let text = toml::to_string_pretty(&state.recording).expect("is TOML");
             std::fs::write(path, text).expect("the recording can be written");
         } else if let Some(call) = state.recording.calls.get(state.n_replayed) {
-            panic!("`{}` was not run; {HINT}", call.command);
+            panic!("`{}` was not run; {BLESS_HINT}", call.command);
         }
     }
 
@@ -99,12 +100,12 @@ impl Session {
         self.state.lock()
     }
 
-    fn generalize(&self, text: &str) -> String {
-        text.replace(&*self.directory().to_string_lossy(), DIRECTORY)
+    fn insert_placeholder(&self, text: &str) -> String {
+        text.replace(&*self.directory().to_string_lossy(), DIRECTORY_PLACEHOLDER)
     }
 
-    fn localize(&self, text: &str) -> String {
-        text.replace(DIRECTORY, &self.directory().to_string_lossy())
+    fn expand_placeholder(&self, text: &str) -> String {
+        text.replace(DIRECTORY_PLACEHOLDER, &self.directory().to_string_lossy())
     }
 
     fn describe(&self, command: &Command) -> String {
@@ -116,7 +117,7 @@ impl Session {
             }
         }
         words.push(command.line());
-        self.generalize(&words.join(" "))
+        self.insert_placeholder(&words.join(" "))
     }
 
     async fn record_version(&self, name: &str, query: Command) {
@@ -129,8 +130,8 @@ impl Session {
         match RealRunner.run(command.clone()).await {
             Ok(output) => {
                 call.exit_code = Some(0);
-                call.stdout = self.generalize(&output.text());
-                call.stderr = self.generalize(&String::from_utf8_lossy(&output.stderr));
+                call.stdout = self.insert_placeholder(&output.text());
+                call.stderr = self.insert_placeholder(&String::from_utf8_lossy(&output.stderr));
             }
             Err(CommandError::Failed {
                 status: ExitStatus::Code(code),
@@ -139,8 +140,8 @@ impl Session {
                 ..
             }) => {
                 call.exit_code = Some(code);
-                call.stdout = self.generalize(&stdout_tail);
-                call.stderr = self.generalize(&stderr_tail);
+                call.stdout = self.insert_placeholder(&stdout_tail);
+                call.stderr = self.insert_placeholder(&stderr_tail);
             }
             Err(CommandError::NotFound { .. }) => {}
             Err(error) => panic!("this cannot be recorded: {error}"),
@@ -154,15 +155,15 @@ impl Session {
         let line = self.describe(command);
         let mut state = self.state();
         let Some(call) = state.recording.calls.get(state.n_replayed).cloned() else {
-            panic!("`{line}` comes after the end of the recording; {HINT}");
+            panic!("`{line}` comes after the end of the recording; {BLESS_HINT}");
         };
         state.n_replayed += 1;
-        assert_eq!(line, call.command, "command {} has changed; {HINT}", state.n_replayed);
+        assert_eq!(line, call.command, "command {} has changed; {BLESS_HINT}", state.n_replayed);
         call
     }
 
     fn observe(&self, path: &Path, inspect: impl FnOnce() -> Observation) -> Observation {
-        let path = self.generalize(&path.to_string_lossy());
+        let path = self.insert_placeholder(&path.to_string_lossy());
         let mut state = self.state();
         if self.is_recording() {
             let observation = inspect();
@@ -170,7 +171,9 @@ impl Session {
             return observation;
         }
         let observation = state.recording.observation(&path, state.n_replayed);
-        observation.unwrap_or_else(|| panic!("{path} is not in the recording; {HINT}")).clone()
+        observation
+            .unwrap_or_else(|| panic!("{path} is not in the recording; {BLESS_HINT}"))
+            .clone()
     }
 
     fn exists(&self, path: &Path, inspect: impl FnOnce() -> bool) -> bool {
@@ -186,8 +189,8 @@ impl CommandRunner for Session {
             } else {
                 self.replay(&command)
             };
-            let stdout = self.localize(&call.stdout);
-            let stderr = self.localize(&call.stderr);
+            let stdout = self.expand_placeholder(&call.stdout);
+            let stderr = self.expand_placeholder(&call.stderr);
             match call.exit_code {
                 Some(0) => Ok(Output { stdout: stdout.into(), stderr: stderr.into() }),
                 Some(code) => Err(CommandError::Failed {
@@ -219,11 +222,11 @@ impl CommandRunner for Session {
 
     fn read_kernel_file(&self, path: &Path) -> io::Result<String> {
         let read = || match RealRunner.read_kernel_file(path) {
-            Ok(content) => Observation::Content(self.generalize(&content)),
+            Ok(content) => Observation::Content(self.insert_placeholder(&content)),
             Err(_) => Observation::Exists(false),
         };
         match self.observe(path, read) {
-            Observation::Content(content) => Ok(self.localize(&content)),
+            Observation::Content(content) => Ok(self.expand_placeholder(&content)),
             Observation::Exists(_) => Err(io::ErrorKind::NotFound.into()),
         }
     }

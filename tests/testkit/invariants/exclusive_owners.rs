@@ -13,7 +13,7 @@ pub fn check_state(state: &ClusterState) -> Vec<String> {
         .locks
         .iter()
         .flat_map(|(job, held)| held.iter().map(|(name, mode)| (name.clone(), *mode, *job)));
-    conflicts(held.collect())
+    find_conflicts(held.collect())
 }
 
 /// Checks the rows of the lock table that users see.
@@ -23,10 +23,10 @@ pub fn check_rows(rows: &[LockRow]) -> Vec<String> {
         let mode = row.mode.unwrap_or(LockMode::Shared);
         row.owners.iter().map(move |job| (row.name.clone(), mode, *job))
     });
-    conflicts(held.collect())
+    find_conflicts(held.collect())
 }
 
-fn conflicts(held: Vec<(LockName, LockMode, JobId)>) -> Vec<String> {
+fn find_conflicts(held: Vec<(LockName, LockMode, JobId)>) -> Vec<String> {
     let mut by_level: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (name, mode, job) in held {
         by_level.entry(name.level).or_default().push((name, mode, job));

@@ -4,51 +4,51 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::process::{command, command_line, read, repository, run, run_line, target_dir};
+use crate::process::{command, command_line, read_stdout, repository, run, run_line, target_dir};
 
-const WEB: &str = "cli/web";
+const WEB_DIR: &str = "cli/web";
 
 /// Builds `gantry` as `cargo test --workspace` does, so that neither has to recompile a crate.
 ///
 /// Cargo selects features by the named packages, and only adds the features of dev-dependencies if
 /// it builds a test. The lab's test target is the smallest one.
-pub(crate) fn program() -> Result<PathBuf> {
+pub(crate) fn build_program() -> Result<PathBuf> {
     run_line("cargo build --locked --workspace --bin gantry --test scenarios")?;
     Ok(target_dir().join("debug/gantry"))
 }
 
-pub(crate) fn tests() -> Result<()> {
+pub(crate) fn build_tests() -> Result<()> {
     run_line("cargo test --locked --workspace --no-run --quiet")
 }
 
 /// Builds one package alone, so that it gets none of the features that only tests turn on.
-pub(crate) fn release(package: &str) -> Result<PathBuf> {
+pub(crate) fn build_release(package: &str) -> Result<PathBuf> {
     run(command_line("cargo build --locked --release --package").arg(package))?;
     Ok(target_dir().join("release").join(package))
 }
 
-pub(crate) fn package(program: &Path) -> Result<()> {
-    let package = read(command("packaging/deb").arg(program))?;
+pub(crate) fn build_package(program: &Path) -> Result<()> {
+    let package = read_stdout(command("packaging/deb").arg(program))?;
     run(command("packaging/check-deb").arg(&package))?;
     println!("{package}");
     Ok(())
 }
 
-pub(crate) fn web() -> Result<()> {
-    npm(&repository().join(WEB), &["ci", "run format", "run build"])
+pub(crate) fn build_web() -> Result<()> {
+    run_npm(&repository().join(WEB_DIR), &["ci", "run format", "run build"])
 }
 
 /// Builds a copy, and compares the result with the files in git.
 pub(crate) fn check_web() -> Result<()> {
     let copy = target_dir().join("web");
     run(command_line("rm -rf").arg(&copy))?;
-    run(command_line("cp -r").arg(WEB).arg(&copy))?;
-    npm(&copy, &["ci", "run build"])?;
-    run(command_line("diff -rq").arg(Path::new(WEB).join("dist")).arg(copy.join("dist")))
+    run(command_line("cp -r").arg(WEB_DIR).arg(&copy))?;
+    run_npm(&copy, &["ci", "run build"])?;
+    run(command_line("diff -rq").arg(Path::new(WEB_DIR).join("dist")).arg(copy.join("dist")))
         .context("the web interface does not match its source; run `cargo xtask web`")
 }
 
-fn npm(directory: &Path, commands: &[&str]) -> Result<()> {
+fn run_npm(directory: &Path, commands: &[&str]) -> Result<()> {
     for words in commands {
         run(command_line(&format!("npm --loglevel=error {words}")).current_dir(directory))?;
     }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use crate::process::{command, command_line, read, run, run_line, target_dir};
+use crate::process::{command, command_line, read_stdout, run, run_line, target_dir};
 use crate::{build, lab};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -48,11 +48,11 @@ pub(crate) enum Step {
 }
 
 /// These steps have no timeouts, so they run at idle priority alongside the tests.
-const BACKGROUND: [Step; 3] = [Step::LabImages, Step::Docs, Step::Proof];
+const BACKGROUND_STEPS: [Step; 3] = [Step::LabImages, Step::Docs, Step::Proof];
 
-/// Runs all steps in the order of their declaration, except those of [`BACKGROUND`].
+/// Runs all steps in the order of their declaration, except those of [`BACKGROUND_STEPS`].
 pub(crate) fn run_all() -> Result<()> {
-    let foreground = Step::value_variants().iter().filter(|step| !BACKGROUND.contains(step));
+    let foreground = Step::value_variants().iter().filter(|step| !BACKGROUND_STEPS.contains(step));
     let (builds, tests): (Vec<Step>, Vec<Step>) =
         foreground.partition(|step| **step <= Step::Build);
     run_steps(&builds)?;
@@ -62,7 +62,7 @@ pub(crate) fn run_all() -> Result<()> {
     let mut background = command_line("chrt --idle 0")
         .arg(target_dir().join("debug/xtask"))
         .arg("check")
-        .args(BACKGROUND.map(Step::name))
+        .args(BACKGROUND_STEPS.map(Step::name))
         .stdout(log.try_clone()?)
         .stderr(log)
         .spawn()
@@ -102,42 +102,42 @@ impl Step {
             Self::Clippy => {
                 run_line("cargo clippy --locked --workspace --all-targets --quiet -- -D warnings")
             }
-            Self::Shellcheck => shellcheck(),
+            Self::Shellcheck => run_shellcheck(),
             Self::Deny => run_line("cargo deny --locked --workspace check licenses bans sources"),
             Self::Web => build::check_web(),
             Self::Docs => {
                 let mut rustdoc = command_line("cargo doc --locked --workspace --no-deps --quiet");
                 run(rustdoc.env("RUSTDOCFLAGS", "-D warnings"))
             }
-            Self::Demo => run(command_line("timeout 300").arg(build::program()?).arg("demo")),
-            Self::Build => build::tests(),
+            Self::Demo => run(command_line("timeout 300").arg(build::build_program()?).arg("demo")),
+            Self::Build => build::build_tests(),
             Self::Tests => run_tests("cargo test --workspace"),
             Self::ToolTests => run_tests("cargo nextest run --workspace --run-ignored only"),
             Self::Simulation => simulate("--seeds 300 --minutes 1"),
             Self::Proof => simulate("--prove --seeds 100"),
             Self::Attack => {
                 let mut attack = command_line("tests/attack/attack.py --minutes 2 --program");
-                run(attack.arg(build::program()?))
+                run(attack.arg(build::build_program()?))
             }
-            Self::Gateway => run(command("tests/gateway/run").arg(build::program()?)),
+            Self::Gateway => run(command("tests/gateway/run").arg(build::build_program()?)),
             Self::LabImages => {
                 run(command_line("tests/lab/machine build").env("GANTRY_LAB_XEN", "single"))
             }
             Self::Lab => lab::run_scenarios("smoke::", &[]),
-            Self::Package => build::package(&build::program()?),
+            Self::Package => build::build_package(&build::build_program()?),
         }
     }
 }
 
-fn shellcheck() -> Result<()> {
+fn run_shellcheck() -> Result<()> {
     let is_script = r"^(#!/bin/(ba)?sh|#!/usr/bin/env bash|# shellcheck shell=)";
-    let scripts = read(
+    let scripts = read_stdout(
         command_line("git grep --untracked -lE")
             .args([is_script, "--", ":!*.rs", ":!*.md", ":!*.py", ":!*.toml"]),
     )?;
     run(command_line("shellcheck --severity=warning").args(scripts.lines()))?;
     // The program embeds these scripts and runs them with /bin/sh.
-    let embedded = read(&mut command_line("git ls-files */src/*.sh"))?;
+    let embedded = read_stdout(&mut command_line("git ls-files */src/*.sh"))?;
     run(command_line("shellcheck --severity=warning --shell=sh").args(embedded.lines()))
 }
 
@@ -148,6 +148,6 @@ fn run_tests(line: &str) -> Result<()> {
 }
 
 fn simulate(options: &str) -> Result<()> {
-    build::tests()?;
+    build::build_tests()?;
     run(command(target_dir().join("debug/simulate")).args(options.split(' ')))
 }

@@ -5,9 +5,9 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 
 use crate::build;
-use crate::process::{command, command_line, read, repository, run, target_dir};
+use crate::process::{command, command_line, read_stdout, repository, run, target_dir};
 
-const SCRIPTS: &str = "tests/lab/scripts";
+const SCRIPTS_DIR: &str = "tests/lab/scripts";
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -25,12 +25,12 @@ pub(crate) struct Args {
 
 pub(crate) fn run_lab(args: &Args) -> Result<()> {
     if args.list {
-        println!("Scenarios:\n  {}", scenarios()?.join("\n  "));
-        println!("Scripts:\n  {}", scripts()?.join("\n  "));
+        println!("Scenarios:\n  {}", list_scenarios()?.join("\n  "));
+        println!("Scripts:\n  {}", list_scripts()?.join("\n  "));
         return Ok(());
     }
     let name = args.name.clone().unwrap_or_default();
-    if scripts()?.contains(&name) {
+    if list_scripts()?.contains(&name) {
         run_script(&name, &args.arguments)
     } else {
         run_scenarios(&name, &args.arguments)
@@ -38,16 +38,16 @@ pub(crate) fn run_lab(args: &Args) -> Result<()> {
 }
 
 pub(crate) fn run_script(name: &str, arguments: &[String]) -> Result<()> {
-    build::program()?;
-    run(command(Path::new(SCRIPTS).join(name)).args(arguments))
+    build::build_program()?;
+    run(command(Path::new(SCRIPTS_DIR).join(name)).args(arguments))
 }
 
 pub(crate) fn run_scenarios(prefix: &str, arguments: &[String]) -> Result<()> {
     ensure!(
-        scenarios()?.iter().any(|name| name.starts_with(prefix)),
+        list_scenarios()?.iter().any(|name| name.starts_with(prefix)),
         "there is no scenario or script {prefix:?}; `cargo xtask lab --list` shows them"
     );
-    build::tests()?;
+    build::build_tests()?;
     let programs = target_dir().join("lab-programs.ext4");
     run(command("tests/lab/programs").arg(&programs))?;
     let program = match std::env::var_os("GANTRY_LAB_PROGRAM") {
@@ -66,15 +66,16 @@ pub(crate) fn run_scenarios(prefix: &str, arguments: &[String]) -> Result<()> {
     run(nextest.args(arguments))
 }
 
-fn scenarios() -> Result<Vec<String>> {
-    let list =
-        read(&mut command_line("cargo test --quiet --workspace --test scenarios -- --list"))?;
+fn list_scenarios() -> Result<Vec<String>> {
+    let list = read_stdout(&mut command_line(
+        "cargo test --quiet --workspace --test scenarios -- --list",
+    ))?;
     Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
-fn scripts() -> Result<Vec<String>> {
+fn list_scripts() -> Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in repository().join(SCRIPTS).read_dir()? {
+    for entry in repository().join(SCRIPTS_DIR).read_dir()? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
     }
     names.sort();

@@ -64,7 +64,7 @@ fn main() -> ExitCode {
 fn run_task(task: Task) -> Result<()> {
     match task {
         Task::Demo { keep, directory } => {
-            let mut demo = std::process::Command::new(build::program()?);
+            let mut demo = std::process::Command::new(build::build_program()?);
             demo.arg("demo").args(keep.then_some("--keep"));
             if let Some(directory) = directory {
                 demo.arg("--directory").arg(directory);
@@ -76,10 +76,10 @@ fn run_task(task: Task) -> Result<()> {
         Task::Check { steps } => check::run_steps(&steps),
         Task::Lab(args) => lab::run_lab(&args),
         Task::Bench { arguments } => {
-            build::release("gantry")?;
-            run(command(build::release("gantry-benches")?).args(arguments))
+            build::build_release("gantry")?;
+            run(command(build::build_release("gantry-benches")?).args(arguments))
         }
-        Task::Web => build::web(),
-        Task::Package => build::package(&build::release("gantry")?),
+        Task::Web => build::build_web(),
+        Task::Package => build::build_package(&build::build_release("gantry")?),
     }
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 /// The prefixes of the variables that `cargo run` sets for xtask. Build scripts such as ring's
 /// watch them, so a child cargo that inherited them would rebuild everything.
-const OWN_VARIABLES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
+const CARGO_VARIABLE_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
 pub(crate) fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/xtask")
@@ -26,7 +26,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(repository()).env("CARGO_TARGET_DIR", target_dir());
     for (name, _) in std::env::vars_os() {
-        if OWN_VARIABLES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+        if CARGO_VARIABLE_PREFIXES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);
         }
     }
@@ -46,11 +46,11 @@ pub(crate) fn run_line(line: &str) -> Result<()> {
 }
 
 pub(crate) fn run(command: &mut Command) -> Result<()> {
-    read(command.stdin(Stdio::inherit()).stdout(Stdio::inherit())).map(drop)
+    read_stdout(command.stdin(Stdio::inherit()).stdout(Stdio::inherit())).map(drop)
 }
 
 /// Returns the standard output of a program that succeeds.
-pub(crate) fn read(command: &mut Command) -> Result<String> {
+pub(crate) fn read_stdout(command: &mut Command) -> Result<String> {
     let program = command.get_program().display().to_string();
     let arguments = command.get_args().collect::<Vec<_>>().join(" ".as_ref());
     let output = command.stderr(Stdio::inherit()).output();

@@ -218,7 +218,7 @@ macro_rules! hypervisors {
 
             /// Sets the machine type. Hypervisors without machine types ignore it.
             #[must_use]
-            pub fn on_machine(mut self, machine: &str) -> Self {
+            pub fn with_machine(mut self, machine: &str) -> Self {
                 let machine = ParamRef::Text(machine);
                 let _is_supported = match &mut self {
                     $(Self::$Kind(params) => params.put("machine_version", machine),)*
@@ -229,7 +229,7 @@ macro_rules! hypervisors {
             /// Pins the accelerator that a running guest reports, so that a migration target does
             /// not choose its own: an emulated guest hangs if it continues under KVM.
             #[must_use]
-            pub fn on_accelerator(mut self, accelerator: &str) -> Self {
+            pub fn with_accelerator(mut self, accelerator: &str) -> Self {
                 let flag = if accelerator == "kvm" { "enabled" } else { "disabled" };
                 let _is_supported = match &mut self {
                     $(Self::$Kind(params) => params.put("kvm_flag", ParamRef::Text(flag)),)*

@@ -6,7 +6,7 @@
 mod pair;
 mod random;
 
-use pair::{HEALTH, ReplicaPair};
+use pair::{HEALTH_COMMAND, ReplicaPair};
 
 const FAILOVER: &str = "gantry instance failover -f web1";
 const FORCED_FAILOVER: &str = "gantry instance failover -f --ignore-consistency web1";
@@ -17,7 +17,7 @@ fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
     let mut pair = ReplicaPair::new();
     pair.isolate(3);
     let unreplicated_block = pair.write(2).expect("it continues");
-    pair.master().wait_for(HEALTH, "disconnected");
+    pair.master().wait_for(HEALTH_COMMAND, "disconnected");
     pair.power_off(2);
     pair.reconnect(3);
     pair.wait_for_node(3);
@@ -29,12 +29,12 @@ fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
     pair.power_on(2);
     pair.set_offline(2, false);
     let master = pair.master();
-    master.wait_for(HEALTH, "standalone");
+    master.wait_for(HEALTH_COMMAND, "standalone");
     master.assert_fails("gantry instance replace-disks -s web1", "resolve-split-brain");
     master.run("gantry instance shutdown web1");
     master.run("gantry instance resolve-split-brain -f --keep lab2 web1");
     master.run("gantry instance startup web1");
-    assert_eq!(pair.blocks(3), [unreplicated_block].into());
+    assert_eq!(pair.read_blocks(3), [unreplicated_block].into());
 }
 
 #[test]
@@ -58,20 +58,20 @@ fn a_device_that_returns_with_old_data_is_neither_used_nor_copied() {
     let mut pair = ReplicaPair::new();
     pair.kill_device(2);
     let block_on_peer = pair.write(2).expect("the peer takes it");
-    pair.master().wait_for(HEALTH, "^failed");
+    pair.master().wait_for(HEALTH_COMMAND, "^failed");
     pair.power_off(2);
     pair.power_off(3);
     pair.power_on(2);
     pair.set_offline(3, true);
     let master = pair.master();
-    master.wait_for(HEALTH, "outdated");
+    master.wait_for(HEALTH_COMMAND, "outdated");
     master.assert_fails("gantry instance replace-disks -n lab1 web1", "since");
     master.assert_fails("gantry instance startup web1", "since");
 
     pair.power_on(3);
     pair.set_offline(3, false);
     pair.master().run("gantry instance activate-disks --wait-for-sync web1");
-    assert_eq!(pair.blocks(2), [block_on_peer].into());
+    assert_eq!(pair.read_blocks(2), [block_on_peer].into());
 }
 
 #[test]
@@ -98,14 +98,14 @@ fn with_fencing_a_primary_writes_alone_only_after_the_log_knows() {
     pair.cut_replication(3);
     let recorded = pair.write(2).expect("the master is reachable");
     pair.reconnect(3);
-    pair.master().wait_for(HEALTH, "^ok");
+    pair.master().wait_for(HEALTH_COMMAND, "^ok");
 
     pair.isolate(2);
     assert_eq!(pair.write(2), None);
     pair.power_off(2);
     pair.set_offline(2, true);
     pair.master().run(FAILOVER).assert_lacks("cannot tell|loses");
-    assert_eq!(pair.blocks(3), [recorded].into());
+    assert_eq!(pair.read_blocks(3), [recorded].into());
 }
 
 #[test]
@@ -120,9 +120,9 @@ fn a_lost_device_is_repaired_although_an_idle_replica_is_on_it() {
 
     master.run("gantry node repair-storage -f --ignore-consistency lab3 lvm-vg xenvg");
     master.run("gantry instance list --no-headers -o disk_health web2").assert_is("lost");
-    master.run(HEALTH).assert_lacks("^ok");
+    master.run(HEALTH_COMMAND).assert_lacks("^ok");
     master.run("gantry instance replace-disks --auto web1");
-    assert_eq!(pair.blocks(3), [written].into());
+    assert_eq!(pair.read_blocks(3), [written].into());
 }
 
 #[test]
@@ -139,5 +139,5 @@ fn a_failover_waits_until_drbd_has_noticed_the_power_loss() {
     pair.master().run(FAILOVER);
 
     pair.write(3).expect("the new primary writes");
-    assert!(pair.blocks(3).contains(&block));
+    assert!(pair.read_blocks(3).contains(&block));
 }

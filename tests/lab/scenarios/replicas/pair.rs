@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-pub(super) const HEALTH: &str = "gantry instance list --no-headers -o disk_health web1";
+pub(super) const HEALTH_COMMAND: &str = "gantry instance list --no-headers -o disk_health web1";
 
 /// The short timeouts make DRBD notice a failed link within seconds.
 const OPTIONS: &str = "--enabled-disk-templates drbd,plain --enabled-hypervisors fake \
@@ -73,7 +73,7 @@ impl ReplicaPair {
     }
 
     /// Returns the numbers of the blocks on the backing volume of the node's replica.
-    pub(super) fn blocks(&self, node: usize) -> BTreeSet<u32> {
+    pub(super) fn read_blocks(&self, node: usize) -> BTreeSet<u32> {
         let read = r"dd if=$(echo /dev/xenvg/*_data) bs=1M count=1 iflag=direct | tr -s '\0' '\n'";
         let output = self.node(node).run(read);
         output

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use gantry_lab::{Output, setting};
+use gantry_lab::{Output, number_from_env};
 
-use super::pair::{HEALTH, ReplicaPair, peer};
+use super::pair::{HEALTH_COMMAND, ReplicaPair, peer};
 use super::{FAILOVER, FORCED_FAILOVER};
 
 /// Maximum number of repair attempts in one round.
@@ -26,8 +26,8 @@ struct Round<'a> {
 fn no_acknowledged_write_is_lost_without_consent() {
     let mut pair = ReplicaPair::new();
     let mut expected = BTreeSet::new();
-    let first = setting("SEED", 1);
-    for seed in first..first + setting("ROUNDS", 50) {
+    let first = number_from_env("SEED", 1);
+    for seed in first..first + number_from_env("ROUNDS", 50) {
         println!("== round with seed {seed}");
         let mut rng = Rng::with_seed(seed);
         pair.set_fencing(rng.bool());
@@ -52,7 +52,7 @@ fn no_acknowledged_write_is_lost_without_consent() {
         expected.extend(round.written.keys());
 
         for node in [2, 3] {
-            let lost = &expected - &pair.blocks(node);
+            let lost = &expected - &pair.read_blocks(node);
             assert!(lost.is_empty(), "lab{node} lacks the blocks {lost:?}");
         }
     }
@@ -153,7 +153,7 @@ impl Round<'_> {
                 "ok" if !listed.matches("^running") => {
                     drop(self.try_run_on(1, "gantry instance startup web1"));
                 }
-                "ok" if self.is_replicated() => return self.follow_verify(),
+                "ok" if self.is_replicated() => return self.remove_orphan_volumes(),
                 // The watcher would do this a little later.
                 "ok" | "disconnected" | "syncing" => {
                     self.try_run_on(1, "gantry instance activate-disks --wait-for-sync web1");
@@ -161,13 +161,16 @@ impl Round<'_> {
                 _ => self.follow_advice(listed.text()),
             }
         }
-        panic!("the advice has not repaired the disk: {}", self.pair.master().run(HEALTH));
+        panic!("the advice has not repaired the disk: {}", self.pair.master().run(HEALTH_COMMAND));
     }
 
     /// DRBD only notices a dead device when it writes.
     fn is_replicated(&mut self) -> bool {
         self.write();
-        self.pair.node(self.primary).run(crate::drbd::STATE).matches(crate::drbd::IN_SYNC)
+        self.pair
+            .node(self.primary)
+            .run(crate::drbd::STATE_COMMAND)
+            .matches(crate::drbd::IN_SYNC_PATTERN)
     }
 
     /// Forces a failover. Every write is still expected unless Gantry warns of data loss.
@@ -212,7 +215,7 @@ impl Round<'_> {
     }
 
     /// Deletes the volumes that `verify` reports as orphans.
-    fn follow_verify(&self) {
+    fn remove_orphan_volumes(&self) {
         let report = self.pair.master().try_run("gantry cluster verify --live --error-codes");
         for line in report.text().lines().filter(|line| line.contains(":ENODEORPHANLV:")) {
             let node = if line.contains(":lab2") { 2 } else { 3 };
