@@ -4,13 +4,10 @@
 //! swaps fields of the same type. Before decoding, a validation pass that does not allocate checks
 //! depth, element count and trailing bytes, so a small hostile frame cannot become a large value.
 
-mod read;
-
 use std::cell::RefCell;
 use std::io::{self, Write};
 
 use bytes::Bytes;
-pub use read::ReadError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -84,7 +81,7 @@ pub enum CodecError {
         expected: &'static str,
         /// The decoder's error.
         #[source]
-        source: ReadError,
+        source: rmp_serde::decode::Error,
     },
     /// The value cannot be encoded.
     #[error("cannot encode")]
@@ -188,7 +185,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
         return Err(CodecError::TooLarge { bytes: bytes.len() });
     }
     check_structure(bytes)?;
-    T::deserialize(&mut read::Reader::new(bytes))
+    rmp_serde::from_slice(bytes)
         .map_err(|source| CodecError::WrongType { expected: std::any::type_name::<T>(), source })
 }
 

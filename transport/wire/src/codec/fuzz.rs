@@ -63,14 +63,3 @@ fn any_bytes_are_refused_or_a_value_within_the_limits() {
         }
     });
 }
-
-/// `rmp-serde` also accepts values that our encoder never writes, such as a list of fields instead
-/// of a map. Everything that our reader accepts must give the same value there.
-#[test]
-fn whatever_is_read_is_what_rmp_serde_reads() {
-    bolero::check!().for_each(|bytes: &[u8]| {
-        let Ok(message) = decode::<Message>(bytes) else { return };
-        let read = rmp_serde::from_slice::<Message>(bytes).expect("rmp-serde accepts more");
-        assert_eq!(format!("{message:?}"), format!("{read:?}"));
-    });
-}
