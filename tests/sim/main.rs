@@ -15,40 +15,42 @@ use tokio::time::Instant;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// Simulate whole clusters in trouble, and look for what must never be
+/// Simulate clusters with injected faults, and check their invariants
 ///
-/// Each seed is a cluster of one to seven machines with clients that work on it, while machines,
-/// disks, clocks and cables fail. Afterwards everything is mended, every job must end, and nothing
-/// that somebody was told may be untrue. One seed gives one run, on every machine.
+/// Each seed generates a cluster of one to seven machines and clients that submit jobs to it, while
+/// machines, disks, clocks and network links fail. Then all faults are repaired. Every job must
+/// finish, and every answer that a client received must be correct. The same seed produces the same
+/// run on every machine.
 ///
-/// Ends with 1 if there were violations; each comes with the command that shows it again.
+/// The exit code is 1 if there were violations. Each failed seed is printed with the command that
+/// reproduces it.
 #[derive(Debug, Parser)]
 #[command(name = "simulate")]
 struct Args {
-    /// How many seeds
+    /// Number of seeds to run
     #[arg(long, default_value_t = 100, value_name = "N")]
     seeds: u64,
-    /// Begin no seed after so many minutes
+    /// Stop starting new seeds after M minutes (default: no limit)
     #[arg(long, value_name = "M")]
     minutes: Option<u64>,
-    /// The first seed; without it, 0 after those that once found something
+    /// First seed (default: run the seeds that found bugs in the past, then start at 0)
     #[arg(long, value_name = "SEED")]
     seed_base: Option<u64>,
-    /// This seed alone
+    /// Run only this seed
     #[arg(long, conflicts_with_all = ["seeds", "seed_base"], value_name = "SEED")]
     seed: Option<u64>,
-    /// Tell what happens, in virtual time; RUST_LOG chooses what
+    /// Log events to stderr with virtual timestamps; set RUST_LOG to filter them
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// Disable a safeguard, to see what it prevents: master-term, fsync, intent, quorum, lease,
-    /// lock-release
+    /// Disable one guard (safety mechanism) to see what it prevents: master-term, fsync, intent,
+    /// quorum, lease or lock-release
     #[arg(long, value_name = "GUARD", value_parser = parse_guard)]
     without: Option<Guard>,
-    /// Show that each guard matters: without it a violation must be found within the seeds, or in a
-    /// story told for it
+    /// Disable each guard in turn, and fail unless a seed or a scripted scenario then finds a
+    /// violation
     #[arg(long, conflicts_with_all = ["seed", "without"])]
     prove: bool,
-    /// Simulations at the same time
+    /// Number of simulations to run in parallel (default: the number of CPUs)
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
 }
@@ -135,9 +137,10 @@ fn prove(args: &Args) -> io::Result<bool> {
     let known = sim::GUARD_SEEDS.iter().map(|(guard, seed)| (*seed, Some(*guard))).collect();
     let mut found = find_violations(&Runner::new(args, known), false);
     for guard in Guard::ALL {
-        if let Some(story) = sim::GUARD_SCENARIOS.iter().find(|story| story.guard == guard) {
-            if story.finds_violation(Some(guard)) {
-                found.insert(guard, format!("in a story: {}", story.violation));
+        if let Some(scenario) = sim::GUARD_SCENARIOS.iter().find(|scenario| scenario.guard == guard)
+        {
+            if scenario.finds_violation(Some(guard)) {
+                found.insert(guard, format!("in a story: {}", scenario.violation));
             }
         } else if !found.contains_key(&guard) {
             let runs = select_seeds(args).into_iter().map(|seed| (seed, Some(guard))).collect();

@@ -6,12 +6,12 @@ use gantry_tests::sim::GUARD_SCENARIOS;
 // covers: S6
 #[test]
 fn scenarios_pass_with_their_guards_and_fail_without_them() {
-    for story in GUARD_SCENARIOS {
-        assert!(!story.finds_violation(None), "{}", story.violation);
+    for scenario in GUARD_SCENARIOS {
+        assert!(!scenario.finds_violation(None), "{}", scenario.violation);
         assert!(
-            story.finds_violation(Some(story.guard)),
+            scenario.finds_violation(Some(scenario.guard)),
             "passes without its guard: {}",
-            story.violation
+            scenario.violation
         );
     }
 }
