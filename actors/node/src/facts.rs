@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_backup::Archive;
+use gantry_backup::OpenRepository;
 use gantry_hv::{GuestMemory, KernelView};
 use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{DiskTemplate, GuestSpec, Volume};
@@ -106,24 +106,25 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests)
         }
         FactQuery::Catalog { repository, instance } => {
             let instance = instance.clone();
-            let list =
-                move |archive: Archive| archive.read_catalog(instance.as_ref()).map(Fact::Catalog);
+            let list = move |repository: OpenRepository| {
+                repository.read_catalog(instance.as_ref()).map(Fact::Catalog)
+            };
             Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::PrunePreview { repository, selection } => {
             let selection = selection.clone();
             let keep = repository.keep;
             let time_zone = repository.time_zone.clone();
-            let list = move |archive: Archive| {
-                archive.preview_prune(&selection, keep, &time_zone).map(Fact::Backups)
+            let list = move |repository: OpenRepository| {
+                repository.preview_prune(&selection, keep, &time_zone).map(Fact::Backups)
             };
             Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::Backup { repository, instance, id } => {
             let instance = instance.clone();
             let id = *id;
-            let find = move |archive: Archive| {
-                Ok(Fact::Export(Some(Box::new(archive.find(&instance, id)?))))
+            let find = move |repository: OpenRepository| {
+                Ok(Fact::Export(Some(Box::new(repository.find(&instance, id)?))))
             };
             Ok(query_repository(&env, repository, find).await)
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use gantry_backup::{Archive, BackupError, Reader};
+use gantry_backup::{BackupError, OpenRepository, Reader};
 use gantry_framework::machine::{ExtractArgs, Extraction, MachineError, MachineErrorKind};
 use gantry_host::nbd::{self, Export};
 use gantry_host::{Command, CommandError, CommandRunner as _, RealRunner};
@@ -135,8 +135,8 @@ async fn serve_disk(listener: UnixListener, disk: Disk) -> io::Result<()> {
 }
 
 pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>), MachineError> {
-    let archive = Archive::open(&args.repository).map_err(backup_error)?;
-    let reader = Reader::new(archive, &args.instance, args.id).map_err(backup_error)?;
+    let repository = OpenRepository::open(&args.repository).map_err(backup_error)?;
+    let reader = Reader::new(repository, &args.instance, args.id).map_err(backup_error)?;
     let id = reader.id();
     let lengths = reader.lengths();
     if lengths.is_empty() {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::error::{BackupError, io_error};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};
-use crate::repository::{Archive, Entry, Header, PruneMarker, StoredDisk, blob_name};
+use crate::repository::{Entry, Header, OpenRepository, PruneMarker, StoredDisk, blob_name};
 use crate::seal::BlobId;
 use crate::source::Source;
 use crate::store::{BufferPool, blob_directories, map_in_parallel};
@@ -25,7 +25,7 @@ use crate::{BackupOperation, Progress, format_mib};
 
 /// The number of blobs per step. A higher value delays cancellation; a lower one leaves threads
 /// idle more often.
-const STEP_BLOBS: usize = 64;
+const BLOBS_PER_STEP: usize = 64;
 
 /// Changed ranges are rounded to this size, so that a source cannot grow a map without limit.
 const PART_BYTES_MIN: u64 = 4096;
@@ -50,16 +50,16 @@ impl BaseBackup {
     /// [`BackupError::Io`] if the repository is unreachable, [`BackupError::Pruning`] during a
     /// prune, and [`BackupError::Settings`] if the latest backup is dated after `id`.
     pub fn find(
-        archive: &Archive,
+        repository: &OpenRepository,
         instance: &InstanceName,
         id: BackupId,
         full: bool,
     ) -> Result<Self, BackupError> {
-        let pruning = Some(archive.read_prune_marker()?).filter(|marker| !marker.is_active);
+        let pruning = Some(repository.read_prune_marker()?).filter(|marker| !marker.is_active);
         let pruning = pruning.ok_or(BackupError::Pruning)?;
         let empty =
             Self { id: None, disks: Vec::new(), pruning, rewrites_blobs: full, warning: None };
-        let Some(entry) = archive.list_entries(Some(instance))?.pop() else { return Ok(empty) };
+        let Some(entry) = repository.list_entries(Some(instance))?.pop() else { return Ok(empty) };
         // A later backup would be restored instead of the new one, and would make the new one
         // expire.
         if entry.id > id {
@@ -70,7 +70,7 @@ impl BaseBackup {
             )));
         } else if full {
             return Ok(empty);
-        } else if archive
+        } else if repository
             .store
             .has(&entry.instance_damage_marker())
             .map_err(io_error("look for", "damage"))?
@@ -78,8 +78,8 @@ impl BaseBackup {
             let warning = "A verification has found damage, so everything is sent".to_owned();
             return Ok(Self { warning: Some(warning), rewrites_blobs: true, ..empty });
         }
-        let with_map = |disk| archive.read_map(&disk).map(|map| (disk, map));
-        let header = archive.read::<Header>(&entry.name());
+        let with_map = |disk| repository.read_map(&disk).map(|map| (disk, map));
+        let header = repository.read::<Header>(&entry.name());
         match header.and_then(|header| header.disks.into_iter().map(with_map).collect()) {
             Ok(disks) => Ok(Self { id: Some(entry.id), disks, ..empty }),
             Err(error) if error.is_data_loss() => {
@@ -193,7 +193,7 @@ impl Chunker {
 
 /// A backup in progress. Until its last step, it only adds unreferenced blobs to the repository.
 pub struct CreateOperation {
-    archive: Archive,
+    repository: OpenRepository,
     entry: Entry,
     header: Header,
     pruning: PruneMarker,
@@ -211,7 +211,7 @@ impl CreateOperation {
     /// [`BackupError::Io`] if a disk's size cannot be read. [`BackupError::Settings`] if a disk is
     /// too large, or is incremental and has a different size than in `base`.
     pub fn new(
-        archive: Archive,
+        repository: OpenRepository,
         mut base: BaseBackup,
         metadata: BackupMetadata,
         config: ExportConfig,
@@ -244,7 +244,7 @@ impl CreateOperation {
             });
         }
         Ok(Self {
-            entry: archive.entry(uuid, &instance, id),
+            entry: repository.entry(uuid, &instance, id),
             header: Header {
                 instance,
                 capture,
@@ -257,34 +257,34 @@ impl CreateOperation {
             pruning: base.pruning,
             rewrites: base.rewrites_blobs,
             known_blobs: Mutex::new(known),
-            archive,
+            repository,
             chunkers,
         })
     }
 
     /// Returns the id of the blob, and how many bytes were sent.
     fn store_blob(&self, content: &[u8]) -> Result<(BlobId, u64), BackupError> {
-        let id = self.archive.keys.hash_blob(content);
+        let id = self.repository.keys.hash_blob(content);
         let name = blob_name(&id);
         let is_new = self.known_blobs.lock().insert(id);
-        let has = || self.archive.store.has(&name).map_err(io_error("look for", &name));
+        let has = || self.repository.store.has(&name).map_err(io_error("look for", &name));
         let is_needed = is_new && (self.rewrites || !has()?);
-        Ok((id, if is_needed { self.archive.put(&name, content)? } else { 0 }))
+        Ok((id, if is_needed { self.repository.put(&name, content)? } else { 0 }))
     }
 
     /// Stores the disk's next blobs. Returns whether the end of the disk was reached.
     fn advance(&mut self, cutter: &mut Chunker) -> Result<bool, BackupError> {
         let disk = format!("disk {}", self.header.disks.len());
         let buffers = BufferPool::default();
-        let chunks =
-            std::iter::from_fn(|| cutter.next_chunk(buffers.take()).transpose()).take(STEP_BLOBS);
-        let stored = map_in_parallel(self.archive.store.n_workers(), chunks, |cut| {
+        let chunks = std::iter::from_fn(|| cutter.next_chunk(buffers.take()).transpose())
+            .take(BLOBS_PER_STEP);
+        let stored = map_in_parallel(self.repository.store.n_workers(), chunks, |cut| {
             let Chunk { content, extents } = cut.map_err(io_error("read", &disk))?;
             let blob = (!content.is_empty()).then(|| self.store_blob(&content)).transpose()?;
             buffers.recycle(content);
             Ok::<_, BackupError>(blob.map(|blob| (blob, extents)))
         })?;
-        let has_ended = stored.len() < STEP_BLOBS;
+        let has_ended = stored.len() < BLOBS_PER_STEP;
         for ((id, sent_bytes), extents) in stored.into_iter().flatten() {
             let blob = cutter.new_map.blobs.len() as u32;
             cutter.new_map.blobs.push(id);
@@ -303,8 +303,8 @@ impl CreateOperation {
         let mut disk = StoredDisk { uuid: cutter.disk.uuid, bytes: cutter.length, map: Vec::new() };
         let map = cutter.old_map.patch(&cutter.changed, cutter.new_map);
         for part in map.encode().chunks(BLOB_BYTES as usize) {
-            let id = self.archive.keys.hash_blob(part);
-            self.header.sent_bytes += self.archive.put(&blob_name(&id), part)?;
+            let id = self.repository.keys.hash_blob(part);
+            self.header.sent_bytes += self.repository.put(&blob_name(&id), part)?;
             disk.map.push(id);
         }
         self.header.read_bytes += cutter.read_bytes;
@@ -313,27 +313,28 @@ impl CreateOperation {
     }
 
     fn finish(&self) -> Result<String, BackupError> {
-        let archive = &self.archive;
+        let repository = &self.repository;
         let name = self.entry.name();
         for directory in blob_directories() {
-            archive.store.flush(&directory).map_err(io_error("flush", &directory))?;
+            repository.store.flush(&directory).map_err(io_error("flush", &directory))?;
         }
         // The cluster's lock does not stop a prune by another cluster or by an abandoned node.
         let check_not_pruned = || {
-            if archive.read_prune_marker()? == self.pruning {
+            if repository.read_prune_marker()? == self.pruning {
                 Ok(())
             } else {
                 Err(BackupError::Pruning)
             }
         };
         check_not_pruned()?;
-        if let Err(error) = archive.write(&name, &self.header).and_then(|()| check_not_pruned()) {
-            archive.store.remove(&name).map_err(io_error("remove", &name))?;
+        if let Err(error) = repository.write(&name, &self.header).and_then(|()| check_not_pruned())
+        {
+            repository.store.remove(&name).map_err(io_error("remove", &name))?;
             return Err(error);
         }
         if self.rewrites {
             // If the marker cannot be removed, the next backup is also a full backup.
-            let _removed = archive.store.remove(&self.entry.instance_damage_marker());
+            let _removed = repository.store.remove(&self.entry.instance_damage_marker());
         }
         let Header { read_bytes, sent_bytes, .. } = self.header;
         let [total, read, sent] = [self.total_bytes, read_bytes, sent_bytes].map(format_mib);

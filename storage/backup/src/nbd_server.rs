@@ -13,7 +13,7 @@ use gantry_model::names::InstanceName;
 
 use crate::error::{BackupError, io_error};
 use crate::reader::Reader;
-use crate::repository::Archive;
+use crate::repository::OpenRepository;
 
 /// The delay before a failed read is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -68,14 +68,14 @@ impl BackupNbdServer {
     /// [`BackupError::Missing`] or [`BackupError::Damaged`] if the backup cannot be read, and
     /// [`BackupError::Io`] if the thread cannot be started.
     pub fn start(
-        archive: Archive,
+        repository: OpenRepository,
         instance: &InstanceName,
         id: BackupId,
         disk: &str,
         listener: UnixListener,
     ) -> Result<Self, BackupError> {
         let (sender, alive) = channel();
-        let reader = RefCell::new(Reader::for_disk(archive, instance, id, disk)?);
+        let reader = RefCell::new(Reader::for_disk(repository, instance, id, disk)?);
         let socket = listener.try_clone().map_err(io_error("serve", "the backup"))?;
         let serve = move || {
             let disk = Disk { reader, alive };

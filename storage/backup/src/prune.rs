@@ -13,21 +13,21 @@ use gantry_model::schedule::TimeZoneName;
 use uuid::Uuid;
 
 use crate::error::{BackupError, io_error};
-use crate::repository::{Archive, BACKUPS_DIR, Entry, Header, PruneMarker, blob_name};
+use crate::repository::{BACKUPS_DIR, Entry, Header, OpenRepository, PruneMarker, blob_name};
 use crate::seal::BlobId;
 use crate::store::{blob_directories, map_in_parallel};
 use crate::verify::VerifyOperation;
 use crate::{BackupOperation, Progress};
 
 /// How many objects a step removes.
-const STEP_OBJECTS: usize = 256;
+const OBJECTS_PER_STEP: usize = 256;
 
 /// How many removed backups the summary lists. The others are only counted.
 const LISTED_BACKUPS_MAX: usize = 10;
 
 /// A prune in progress. No backup can be created meanwhile.
 pub struct PruneOperation {
-    archive: Arc<Archive>,
+    repository: Arc<OpenRepository>,
     marker: PruneMarker,
     to_remove: Vec<Entry>,
     /// Whether the user named the backups to remove. If not, backups are only removed if all
@@ -76,7 +76,7 @@ fn select_expired(
     Ok(expired)
 }
 
-impl Archive {
+impl OpenRepository {
     /// The backups that `selection` selects for removal, sorted.
     fn select_for_removal(
         &self,
@@ -134,16 +134,16 @@ impl PruneOperation {
     /// [`BackupError::Settings`] if an id is ambiguous or the time zone is unknown, and
     /// [`BackupError::Io`] if the repository is unreachable.
     pub fn new(
-        archive: Archive,
+        repository: OpenRepository,
         selection: &PruneSelection,
         keep: Retention,
         time_zone: &TimeZoneName,
     ) -> Result<Self, BackupError> {
         // A repeated call finds that its backups are already gone, which is not an error.
-        let to_remove = archive.select_for_removal(selection, keep, time_zone)?;
+        let to_remove = repository.select_for_removal(selection, keep, time_zone)?;
         let mut prune = Self {
-            marker: archive.begin_pruning()?,
-            archive: Arc::new(archive),
+            marker: repository.begin_pruning()?,
+            repository: Arc::new(repository),
             to_remove,
             is_explicit: *selection != PruneSelection::Expired,
             unchecked: Vec::new(),
@@ -158,7 +158,7 @@ impl PruneOperation {
             n_freed: 0,
         };
         // A backup that finishes after this listing sees the marker and removes itself.
-        let entries = prune.archive.list_entries(None);
+        let entries = prune.repository.list_entries(None);
         prune.unmarked = entries.inspect_err(|_| drop(prune.abandon()))?;
         prune.unmarked.retain(|entry| prune.to_remove.binary_search(entry).is_err());
         prune.n_kept = prune.unmarked.len();
@@ -185,7 +185,7 @@ impl PruneOperation {
     fn prepare_verification(&self, series: &Series) -> Result<VerifyOperation, BackupError> {
         let mut backups = Vec::new();
         for entry in &series.kept {
-            if self.archive.is_damaged(entry)? {
+            if self.repository.is_damaged(entry)? {
                 backups.push(entry.clone());
             }
         }
@@ -197,14 +197,14 @@ impl PruneOperation {
         };
         backups.extend(series.kept.last().cloned());
         backups.dedup();
-        Ok(VerifyOperation::from_entries(Arc::clone(&self.archive), backups, shared))
+        Ok(VerifyOperation::from_entries(Arc::clone(&self.repository), backups, shared))
     }
 
     /// The blobs that all of these backups have in common. Unreadable backups are ignored.
     fn find_shared_blobs(&self, backups: &[Entry]) -> Result<HashSet<BlobId>, BackupError> {
         let mut shared: Option<HashSet<BlobId>> = None;
         for entry in backups {
-            match (self.archive.read_blob_ids(entry), &mut shared) {
+            match (self.repository.read_blob_ids(entry), &mut shared) {
                 (Ok(blobs), Some(shared)) => shared.retain(|id| blobs.contains(id)),
                 (Ok(blobs), None) => shared = Some(blobs),
                 (Err(error), _) if error.is_data_loss() => {}
@@ -235,28 +235,30 @@ impl PruneOperation {
 
     fn remove(&mut self, names: impl Iterator<Item = String> + Send) -> Result<(), BackupError> {
         // Another prune has taken over, and may have allowed backups to start again.
-        if self.archive.read_prune_marker()? != self.marker {
+        if self.repository.read_prune_marker()? != self.marker {
             return Err(BackupError::Pruning);
         }
         if self.marker == PruneMarker::UNWRITTEN {
             // There may now be space for a marker that distinguishes this prune from others.
-            self.marker = self.archive.begin_pruning()?;
+            self.marker = self.repository.begin_pruning()?;
         }
-        let store = &self.archive.store;
+        let store = &self.repository.store;
         let remove = |name: String| store.remove(&name).map_err(io_error("remove", &name));
         map_in_parallel(store.n_workers(), names, remove).map(drop)
     }
 
     fn mark_blobs(&mut self, entry: &Entry) -> Result<(), BackupError> {
-        for disk in self.archive.read::<Header>(&entry.name())?.disks {
-            self.used
-                .extend(self.archive.read_map(&disk)?.blobs.iter().chain(&disk.map).map(id_prefix));
+        for disk in self.repository.read::<Header>(&entry.name())?.disks {
+            self.used.extend(
+                self.repository.read_map(&disk)?.blobs.iter().chain(&disk.map).map(id_prefix),
+            );
         }
         Ok(())
     }
 
     fn find_unused(&mut self, directory: &str) -> Result<(), BackupError> {
-        let names = self.archive.store.list(directory, "").map_err(io_error("list", directory))?;
+        let names =
+            self.repository.store.list(directory, "").map_err(io_error("list", directory))?;
         let ids = names.iter().filter_map(|name| blake3::Hash::from_hex(name).ok());
         let unused = ids.map(BlobId::from).filter(|id| !self.used.contains(&id_prefix(id)));
         self.unused = unused.map(|id| blob_name(&id)).collect();
@@ -284,7 +286,8 @@ impl BackupOperation for PruneOperation {
         } else if let Some(series) = self.unchecked.pop() {
             self.checking = Some((self.prepare_verification(&series)?, series.expired));
         } else if !self.to_remove.is_empty() && (self.is_explicit || self.unmarked.is_empty()) {
-            let next = self.to_remove.split_off(self.to_remove.len().saturating_sub(STEP_OBJECTS));
+            let next =
+                self.to_remove.split_off(self.to_remove.len().saturating_sub(OBJECTS_PER_STEP));
             self.remove(next.iter().map(Entry::name))?;
             self.remove(next.iter().map(Entry::damage_marker))?;
             self.removed.extend(next.iter().map(|entry| entry.id));
@@ -301,15 +304,15 @@ impl BackupOperation for PruneOperation {
                 marked => marked?,
             }
         } else if !self.unused.is_empty() {
-            let next = self.unused.split_off(self.unused.len().saturating_sub(STEP_OBJECTS));
+            let next = self.unused.split_off(self.unused.len().saturating_sub(OBJECTS_PER_STEP));
             self.n_freed += next.len();
             // Otherwise a crash could bring a header back without its blobs.
-            self.archive.store.flush(BACKUPS_DIR).map_err(io_error("flush", BACKUPS_DIR))?;
+            self.repository.store.flush(BACKUPS_DIR).map_err(io_error("flush", BACKUPS_DIR))?;
             self.remove(next.into_iter())?;
         } else if let Some(directory) = self.unswept.pop() {
             self.find_unused(&directory)?;
         } else {
-            self.archive.store.clean().map_err(io_error("remove", "temporary files"))?;
+            self.repository.store.clean().map_err(io_error("remove", "temporary files"))?;
             self.abandon()?;
             if self.findings.is_empty() {
                 return Ok(Progress::Done(self.summary()));
@@ -327,9 +330,9 @@ impl BackupOperation for PruneOperation {
     }
 
     fn abandon(&mut self) -> Result<(), BackupError> {
-        if self.archive.read_prune_marker()? != self.marker {
+        if self.repository.read_prune_marker()? != self.marker {
             return Ok(());
         }
-        self.archive.set_prune_marker(PruneMarker { is_active: false, token: Uuid::new_v4() })
+        self.repository.set_prune_marker(PruneMarker { is_active: false, token: Uuid::new_v4() })
     }
 }

@@ -8,7 +8,7 @@ use gantry_model::names::InstanceName;
 
 use crate::error::BackupError;
 use crate::map::DiskMap;
-use crate::repository::{Archive, blob_name};
+use crate::repository::{OpenRepository, blob_name};
 use crate::seal::BlobId;
 
 /// How many blobs are cached. A file system reads its directories repeatedly.
@@ -16,7 +16,7 @@ const CACHED_BLOBS: usize = 64;
 
 /// Reads the guest-visible disks of a backup, numbered from 0.
 pub struct Reader {
-    archive: Archive,
+    repository: OpenRepository,
     id: BackupId,
     /// The length in bytes and the map of each disk.
     disks: Vec<(u64, DiskMap)>,
@@ -31,33 +31,33 @@ impl Reader {
     /// [`BackupError::NoBackup`] if there is none. [`BackupError::Io`], [`BackupError::Missing`] or
     /// [`BackupError::Damaged`] if its header or a map cannot be read.
     pub fn new(
-        archive: Archive,
+        repository: OpenRepository,
         name: &InstanceName,
         id: Option<BackupId>,
     ) -> Result<Self, BackupError> {
-        let (id, header) = archive.read_header(name, id)?;
+        let (id, header) = repository.read_header(name, id)?;
         let mut disks = Vec::new();
         for (index, disk) in header.disks.iter().enumerate() {
             let name = header.config.get("instance", &format!("disk{index}_name"));
             if FirmwareDisk::from_name(name).is_none() {
-                disks.push((disk.bytes, archive.read_map(disk)?));
+                disks.push((disk.bytes, repository.read_map(disk)?));
             }
         }
-        Ok(Self { archive, id, disks, cache: VecDeque::new() })
+        Ok(Self { repository, id, disks, cache: VecDeque::new() })
     }
 
     /// Opens a single disk of a backup. `disk` is the UUID that the disk had.
     pub(crate) fn for_disk(
-        archive: Archive,
+        repository: OpenRepository,
         name: &InstanceName,
         id: BackupId,
         disk: &str,
     ) -> Result<Self, BackupError> {
-        let (_, header) = archive.read_header(name, Some(id))?;
+        let (_, header) = repository.read_header(name, Some(id))?;
         let stored = header.disks.iter().find(|stored| stored.uuid.to_string() == disk);
         let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
-        let disks = vec![(stored.bytes, archive.read_map(stored)?)];
-        Ok(Self { archive, id, disks, cache: VecDeque::new() })
+        let disks = vec![(stored.bytes, repository.read_map(stored)?)];
+        Ok(Self { repository, id, disks, cache: VecDeque::new() })
     }
 
     /// The id of the backup that is being read.
@@ -88,7 +88,7 @@ impl Reader {
             let cached = self.cache.iter().position(|(cached, _)| *cached == id);
             let content = match cached.and_then(|index| self.cache.remove(index)) {
                 Some((_, content)) => content,
-                None => self.archive.read_blob(&id)?,
+                None => self.repository.read_blob(&id)?,
             };
             let data =
                 part.slice_of(&content).ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;

@@ -115,14 +115,14 @@ fn keyring_keys(key: &SecretParams) -> RepositoryResult<Keys> {
 }
 
 /// A repository whose key has been checked.
-pub struct Archive {
+pub struct OpenRepository {
     pub(crate) store: Box<dyn Store>,
     pub(crate) keys: Keys,
     pub(crate) id: Uuid,
     seal_buffers: BufferPool,
 }
 
-impl Archive {
+impl OpenRepository {
     fn open_unchecked(repository: &Repository) -> RepositoryResult<Self> {
         let secret = |name| {
             let missing = || BackupError::Settings(format!("the repository has no {name}"));
@@ -154,17 +154,13 @@ impl Archive {
     /// [`BackupError::NoRepository`], [`BackupError::WrongKey`], [`BackupError::Io`] if it is
     /// unreachable, and [`BackupError::Settings`] if its settings or its format are not usable.
     pub fn open(repository: &Repository) -> RepositoryResult<Self> {
-        let archive = Self::open_unchecked(repository)?;
+        let opened = Self::open_unchecked(repository)?;
         let location = repository.place.clone();
-        let keyring = archive.read(KEYRING).or_else(|error| {
-            if error.is_data_loss() {
-                archive.read(KEYRING_COPY).or(Err(error))
-            } else {
-                Err(error)
-            }
+        let keyring = opened.read(KEYRING).or_else(|error| {
+            if error.is_data_loss() { opened.read(KEYRING_COPY).or(Err(error)) } else { Err(error) }
         });
         match keyring {
-            Ok(Keyring { format: FORMAT_VERSION, id, keys }) => Ok(Self { id, keys, ..archive }),
+            Ok(Keyring { format: FORMAT_VERSION, id, keys }) => Ok(Self { id, keys, ..opened }),
             Ok(Keyring { format, .. }) => Err(BackupError::Settings(format!(
                 "the repository has format {format}, which needs a newer Gantry"
             ))),
@@ -178,32 +174,32 @@ impl Archive {
     /// Creates a repository and returns true. If it exists, checks the key and returns false.
     ///
     /// # Errors
-    /// As for [`Archive::open`], and [`BackupError::NotEmpty`] if the location has other content.
+    /// As for [`Self::open`], and [`BackupError::NotEmpty`] if the location has other content.
     pub fn create(repository: &Repository) -> RepositoryResult<bool> {
         let location = match Self::open(repository) {
             Err(BackupError::NoRepository(location)) => location,
             opened => return opened.map(|_| false),
         };
-        let archive = Self::open_unchecked(repository)?;
-        if !archive.store.create().map_err(io_error("create", &location))? {
+        let opened = Self::open_unchecked(repository)?;
+        if !opened.store.create().map_err(io_error("create", &location))? {
             return Err(BackupError::NotEmpty(location));
         }
         let keys = Keys::generate().map_err(io_error("create", &location))?;
-        archive.write_keyring(&Keyring { format: FORMAT_VERSION, id: Uuid::new_v4(), keys })?;
+        opened.write_keyring(&Keyring { format: FORMAT_VERSION, id: Uuid::new_v4(), keys })?;
         Self::open(repository)?.set_prune_marker(PruneMarker::default()).map(|()| true)
     }
 
     /// Makes `new` the only key that opens the repository. Safe to repeat.
     ///
     /// # Errors
-    /// As for [`Archive::open`]; [`BackupError::WrongKey`] means that neither key opens it.
+    /// As for [`Self::open`]; [`BackupError::WrongKey`] means that neither key opens it.
     pub fn change_key(repository: &Repository, new: &SecretParams) -> RepositoryResult {
         let changed = Repository { key: new.clone(), ..repository.clone() };
         let Self { id, keys, .. } = match Self::open(&changed) {
             Err(BackupError::WrongKey(_)) => {
-                let mut archive = Self::open(repository)?;
-                archive.keys.rotate().map_err(io_error("change", "the key"))?;
-                archive
+                let mut opened = Self::open(repository)?;
+                opened.keys.rotate().map_err(io_error("change", "the key"))?;
+                opened
             }
             opened => opened?,
         };

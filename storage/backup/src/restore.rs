@@ -10,20 +10,20 @@ use gantry_model::rpc::progress::Activity;
 
 use crate::error::{BackupError, io_error};
 use crate::map::DiskMap;
-use crate::repository::{Archive, Entry, blob_name};
+use crate::repository::{Entry, OpenRepository, blob_name};
 use crate::source::Source;
 use crate::store::map_in_parallel;
 use crate::{BackupOperation, Progress, format_mib};
 
 /// How many blobs a step keeps in memory.
-const STEP_BLOBS: usize = 32;
+const BLOBS_PER_STEP: usize = 32;
 
 /// How many bytes a step zeroes. Some storage has to write them all.
 const STEP_ZERO_BYTES: u64 = 256 << 20;
 
 /// A restore in progress.
 pub struct RestoreOperation {
-    archive: Archive,
+    repository: OpenRepository,
     entry: Option<Entry>,
     target: File,
     /// The disk's map, with the extents sorted by blob.
@@ -44,43 +44,46 @@ impl RestoreOperation {
     /// [`BackupError::NoBackup`], [`BackupError::TooSmall`], or an error from reading the header or
     /// the map. Nothing has been written in that case.
     pub fn new(
-        archive: Archive,
+        repository: OpenRepository,
         instance: &InstanceName,
         id: BackupId,
         disk: &str,
         mut target: File,
         is_blank: bool,
     ) -> Result<Self, BackupError> {
-        let (_, header) = archive.read_header(instance, Some(id))?;
+        let (_, header) = repository.read_header(instance, Some(id))?;
         let stored = header.disks.iter().find(|stored| stored.uuid.to_string() == disk);
         let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
         let present = target.length().map_err(io_error("measure", "the disk"))?;
         if present < stored.bytes {
             return Err(BackupError::TooSmall { needed: stored.bytes, present });
         }
-        let mut map = archive.read_map(stored)?;
+        let mut map = repository.read_map(stored)?;
         let ends = [0].into_iter().chain(map.extents.iter().map(|extent| extent.end()));
         let starts = map.extents.iter().map(|extent| extent.start).chain([present]);
         let gaps = ends.zip(starts).map(|(end, start)| end..start);
         let zeros = gaps.filter(|gap| !is_blank && !gap.is_empty()).collect();
         map.extents.sort_by_key(|extent| extent.blob);
-        let entry = archive.select_entries(Some(instance), Some(id))?.pop();
+        let entry = repository.select_entries(Some(instance), Some(id))?.pop();
         let total_bytes = map.extents.iter().map(|extent| u64::from(extent.length)).sum();
-        Ok(Self { archive, entry, target, map, n_done: 0, done_bytes: 0, total_bytes, zeros })
+        Ok(Self { repository, entry, target, map, n_done: 0, done_bytes: 0, total_bytes, zeros })
     }
 
     fn write_blobs(&mut self) -> Result<(), BackupError> {
         let next = self.map.extents[self.n_done..].chunk_by(|a, b| a.blob == b.blob);
-        let fetched =
-            map_in_parallel(self.archive.store.n_workers(), next.take(STEP_BLOBS), |extents| {
+        let fetched = map_in_parallel(
+            self.repository.store.n_workers(),
+            next.take(BLOBS_PER_STEP),
+            |extents| {
                 let id = &self.map.blobs[extents[0].blob as usize];
-                self.archive.read_blob(id).map(|content| (id, content, extents))
-            });
+                self.repository.read_blob(id).map(|content| (id, content, extents))
+            },
+        );
         if let (Err(error), Some(entry)) = (&fetched, &self.entry)
             && error.is_data_loss()
         {
             // The repository may be read-only, and the loss is the error that matters.
-            let _recorded = self.archive.record_damage(entry);
+            let _recorded = self.repository.record_damage(entry);
         }
         let fetched = fetched?;
         // Write on this thread, so that writing stops when the job is abandoned.

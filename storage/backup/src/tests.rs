@@ -80,12 +80,12 @@ impl Fixture {
         let secrets =
             secrets.map(|(name, value)| (name.into(), value.into())).into_iter().collect();
         let repository = Repository::new("main".parse().expect("a name"), location, secrets);
-        assert!(Archive::create(&repository).expect("created"));
+        assert!(OpenRepository::create(&repository).expect("created"));
         Self { repository, dir, instance: InstanceUuid(Uuid::nil()) }
     }
 
-    fn open(&self) -> Archive {
-        Archive::open(&self.repository).expect("opens")
+    fn open(&self) -> OpenRepository {
+        OpenRepository::open(&self.repository).expect("opens")
     }
 
     fn begin(
@@ -252,16 +252,16 @@ fn a_larger_target_is_cleared_and_a_smaller_one_is_refused() {
 fn nothing_can_be_read_without_the_key() {
     let fixture = Fixture::new();
     fixture.back_up(1, b"sesame");
-    let archive = fixture.open();
-    let header = archive.entry(fixture.instance, &web1(), BackupId(1)).name();
+    let repository = fixture.open();
+    let header = repository.entry(fixture.instance, &web1(), BackupId(1)).name();
     for name in fixture.blobs().into_iter().chain([header]) {
-        let object = archive.store.get(&name).expect("read").expect("exists");
+        let object = repository.store.get(&name).expect("read").expect("exists");
         let text = name + &String::from_utf8_lossy(&object);
         assert!(!text.contains("sesame") && !text.contains("web1"));
     }
     let key = other_key();
     let other = Repository { key, ..fixture.repository.clone() };
-    assert!(matches!(Archive::create(&other), Err(BackupError::WrongKey(_))));
+    assert!(matches!(OpenRepository::create(&other), Err(BackupError::WrongKey(_))));
 }
 
 #[test]
@@ -356,8 +356,11 @@ fn only_the_first_backup_after_a_failed_verification_sends_everything() {
     let fixture = Fixture::new();
     let disk = random_bytes(1, MIB);
     fixture.back_up(1, &disk);
-    let archive = fixture.open();
-    archive.store.remove(&repository::blob_name(&archive.keys.hash_blob(&disk))).expect("removed");
+    let repository = fixture.open();
+    repository
+        .store
+        .remove(&repository::blob_name(&repository.keys.hash_blob(&disk)))
+        .expect("removed");
     fixture.verify().expect_err("a blob is missing");
     fixture.back_up(2, &disk);
     fixture.verify().expect("both are intact");
@@ -389,7 +392,7 @@ fn a_location_with_other_content_does_not_become_a_repository() {
     for keyring in ["repository", "repository-copy"] {
         store.remove(keyring).expect("removed");
     }
-    assert!(matches!(Archive::create(&fixture.repository), Err(BackupError::NotEmpty(_))));
+    assert!(matches!(OpenRepository::create(&fixture.repository), Err(BackupError::NotEmpty(_))));
 }
 
 #[test]
@@ -402,12 +405,12 @@ fn a_listing_has_more_than_one_page() {
 }
 
 /// Creates a good backup 1 and a backup 2, and applies `damage` to a blob that only 2 uses.
-fn fixture_with_damaged_latest(damage: fn(&Archive, &str) -> io::Result<()>) -> Fixture {
+fn fixture_with_damaged_latest(damage: fn(&OpenRepository, &str) -> io::Result<()>) -> Fixture {
     let fixture = Fixture::new();
     fixture.back_up(1, &[random_bytes(1, MIB), random_bytes(2, MIB)].concat());
     fixture.back_up(2, &[random_bytes(1, MIB), random_bytes(3, MIB)].concat());
-    let archive = fixture.open();
-    damage(&archive, &repository::blob_name(&archive.keys.hash_blob(&random_bytes(3, MIB))))
+    let repository = fixture.open();
+    damage(&repository, &repository::blob_name(&repository.keys.hash_blob(&random_bytes(3, MIB))))
         .expect("changed");
     fixture
 }
@@ -424,8 +427,9 @@ fn damaged_in_catalog(fixture: &Fixture) -> Vec<bool> {
 
 #[test]
 fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
-    let removed = fixture_with_damaged_latest(|archive, name| archive.store.remove(name));
-    let changed = fixture_with_damaged_latest(|archive, name| archive.store.put(name, b"damage"));
+    let removed = fixture_with_damaged_latest(|repository, name| repository.store.remove(name));
+    let changed =
+        fixture_with_damaged_latest(|repository, name| repository.store.put(name, b"damage"));
     for fixture in [removed, changed] {
         assert!(matches!(fixture.prune_all_but_last(), Err(BackupError::ExpiredKept(_))));
         fixture.restore(1, 2 * MIB).expect("it was kept");
@@ -435,7 +439,7 @@ fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
 
 #[test]
 fn the_prune_preview_omits_backups_that_are_kept_because_of_damage() {
-    let fixture = fixture_with_damaged_latest(|archive, name| archive.store.remove(name));
+    let fixture = fixture_with_damaged_latest(|repository, name| repository.store.remove(name));
     let keep = Retention { last: 1, ..Retention::default() };
     let zone = &fixture.repository.time_zone;
     let planned =
@@ -459,7 +463,7 @@ fn nothing_expires_in_an_unknown_time_zone() {
 
 #[test]
 fn the_next_good_backup_lets_the_others_expire() {
-    let fixture = fixture_with_damaged_latest(|archive, name| archive.store.remove(name));
+    let fixture = fixture_with_damaged_latest(|repository, name| repository.store.remove(name));
     fixture.prune_all_but_last().expect_err("the latest is damaged");
     fixture.back_up(3, &[random_bytes(1, MIB), random_bytes(3, MIB)].concat());
     fixture.prune_all_but_last().expect("the latest is good");
@@ -468,7 +472,7 @@ fn the_next_good_backup_lets_the_others_expire() {
 
 #[test]
 fn damage_that_a_restore_finds_is_shown_until_it_is_repaired() {
-    let fixture = fixture_with_damaged_latest(|archive, name| archive.store.remove(name));
+    let fixture = fixture_with_damaged_latest(|repository, name| repository.store.remove(name));
     fixture.restore(2, 2 * MIB).expect_err("a blob is missing");
     assert_eq!(damaged_in_catalog(&fixture), [false, true]);
     fixture.back_up(3, &random_bytes(3, MIB));
@@ -486,9 +490,9 @@ fn a_new_key_opens_all_backups_and_the_old_one_none_of_the_new() {
     fixture.back_up(1, &random_bytes(1, MIB));
     let with_old_keys = fixture.open();
     for _repetition in 0..2 {
-        Archive::change_key(&fixture.repository, &other_key()).expect("changed");
+        OpenRepository::change_key(&fixture.repository, &other_key()).expect("changed");
     }
-    assert!(matches!(Archive::open(&fixture.repository), Err(BackupError::WrongKey(_))));
+    assert!(matches!(OpenRepository::open(&fixture.repository), Err(BackupError::WrongKey(_))));
 
     fixture.repository.key = other_key();
     fixture.back_up(2, &random_bytes(2, MIB));

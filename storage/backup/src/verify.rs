@@ -8,17 +8,17 @@ use gantry_model::names::InstanceName;
 use gantry_model::rpc::progress::Activity;
 
 use crate::error::{BackupError, io_error};
-use crate::repository::{Archive, Entry, Header};
+use crate::repository::{Entry, Header, OpenRepository};
 use crate::seal::BlobId;
 use crate::store::map_in_parallel;
 use crate::{BackupOperation, Progress, format_mib};
 
-const STEP_BLOBS: usize = 64;
+const BLOBS_PER_STEP: usize = 64;
 
 /// How many damaged backups the error lists. The others are only counted.
 const LISTED_BACKUPS_MAX: usize = 20;
 
-/// The backup that is being verified.
+/// The progress in the backup that is being verified.
 #[derive(Default)]
 struct CurrentBackup {
     /// Names the backup in messages.
@@ -29,12 +29,13 @@ struct CurrentBackup {
 
 /// A verification in progress.
 pub struct VerifyOperation {
-    archive: Arc<Archive>,
+    repository: Arc<OpenRepository>,
     waiting: Vec<Entry>,
     n_backups: usize,
     /// The UUIDs of the disks to verify. If empty, all disks are verified.
     disks: Vec<String>,
-    entry: Option<Entry>,
+    /// The backup that is being verified; `None` before the first one.
+    current_entry: Option<Entry>,
     current: CurrentBackup,
     /// The blobs read so far, each with a description of its damage, if any.
     checked: HashMap<BlobId, Option<Box<str>>>,
@@ -50,27 +51,27 @@ impl VerifyOperation {
     /// [`BackupError::NoBackup`] if a filter matches nothing, and [`BackupError::Io`] if the
     /// repository is unreachable.
     pub fn new(
-        archive: Archive,
+        repository: OpenRepository,
         instance: Option<&InstanceName>,
         id: Option<BackupId>,
         disks: Vec<String>,
     ) -> Result<Self, BackupError> {
-        let waiting = archive.select_entries(instance, id)?;
-        Ok(Self { disks, ..Self::from_entries(Arc::new(archive), waiting, HashSet::new()) })
+        let waiting = repository.select_entries(instance, id)?;
+        Ok(Self { disks, ..Self::from_entries(Arc::new(repository), waiting, HashSet::new()) })
     }
 
     /// Prepares to verify `backups`. The blobs in `skipped` count as intact.
     pub(crate) fn from_entries(
-        archive: Arc<Archive>,
+        repository: Arc<OpenRepository>,
         backups: Vec<Entry>,
         skipped: HashSet<BlobId>,
     ) -> Self {
         Self {
-            archive,
+            repository,
             n_backups: backups.len(),
             waiting: backups,
             disks: Vec::new(),
-            entry: None,
+            current_entry: None,
             current: CurrentBackup::default(),
             checked: skipped.into_iter().map(|id| (id, None)).collect(),
             read_bytes: 0,
@@ -81,12 +82,12 @@ impl VerifyOperation {
     fn begin(&mut self, entry: &Entry) -> Result<(), BackupError> {
         self.current =
             CurrentBackup { label: format!("backup {}", entry.id), ..CurrentBackup::default() };
-        self.entry = Some(entry.clone());
-        let header: Header = self.archive.read(&entry.name())?;
+        self.current_entry = Some(entry.clone());
+        let header: Header = self.repository.read(&entry.name())?;
         self.current.label = format!("backup {} of instance {}", entry.id, header.instance);
         for disk in &header.disks {
             if self.disks.is_empty() || self.disks.contains(&disk.uuid.to_string()) {
-                self.current.unchecked.extend(self.archive.read_map(disk)?.blobs);
+                self.current.unchecked.extend(self.repository.read_map(disk)?.blobs);
             }
         }
         self.current.unchecked.retain(|id| self.checked.get(id) != Some(&None));
@@ -97,14 +98,14 @@ impl VerifyOperation {
     /// Reads the next batch of blobs and returns the first damage found.
     fn check_blobs(&mut self) -> Result<Option<Box<str>>, BackupError> {
         let unchecked = &mut self.current.unchecked;
-        let next = unchecked.split_off(unchecked.len().saturating_sub(STEP_BLOBS));
+        let next = unchecked.split_off(unchecked.len().saturating_sub(BLOBS_PER_STEP));
         let new = next.iter().filter(|id| !self.checked.contains_key(*id));
-        let check = |id: &BlobId| match self.archive.read_blob(id) {
+        let check = |id: &BlobId| match self.repository.read_blob(id) {
             Ok(content) => Ok((*id, content.len() as u64, None)),
             Err(error) if error.is_data_loss() => Ok((*id, 0, Some(error.to_string().into()))),
             Err(error) => Err(error),
         };
-        for (id, bytes, damage) in map_in_parallel(self.archive.store.n_workers(), new, check)? {
+        for (id, bytes, damage) in map_in_parallel(self.repository.store.n_workers(), new, check)? {
             self.read_bytes += bytes;
             self.checked.insert(id, damage);
         }
@@ -137,8 +138,8 @@ impl BackupOperation for VerifyOperation {
             return self.finish();
         };
         if let Some(damage) = damage {
-            let recorded = match &self.entry {
-                Some(entry) => self.archive.record_damage(entry),
+            let recorded = match &self.current_entry {
+                Some(entry) => self.repository.record_damage(entry),
                 None => Ok(()),
             };
             let note = match recorded {
@@ -147,14 +148,14 @@ impl BackupOperation for VerifyOperation {
             };
             self.findings.push(format!("{}: {damage}{note}", self.current.label));
             self.current.unchecked.clear();
-        } else if let Some(entry) = &self.entry
+        } else if let Some(entry) = &self.current_entry
             && self.current.unchecked.is_empty()
             && self.disks.is_empty()
-            && self.archive.is_damaged(entry)?
+            && self.repository.is_damaged(entry)?
         {
-            // A later backup has written the blobs again.
+            // The backup was marked as damaged, but a later backup has rewritten its bad blobs.
             let name = entry.damage_marker();
-            self.archive.store.remove(&name).map_err(io_error("remove", &name))?;
+            self.repository.store.remove(&name).map_err(io_error("remove", &name))?;
         }
         let per_backup = self.current.n_blobs.max(1) as u64;
         let total = self.n_backups as u64 * per_backup;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_backup::{
-    Archive, BackupError, BackupOperation, Progress, PruneOperation, RestoreOperation,
+    BackupError, BackupOperation, OpenRepository, Progress, PruneOperation, RestoreOperation,
     VerifyOperation,
 };
 use gantry_hv::DeadlineState;
@@ -47,10 +47,10 @@ pub(super) async fn run_repository_io<T: Send + 'static>(
 pub(crate) async fn query_repository(
     env: &NodeEnv,
     repository: &Repository,
-    query: impl FnOnce(Archive) -> Result<Fact, BackupError> + Send + 'static,
+    query: impl FnOnce(OpenRepository) -> Result<Fact, BackupError> + Send + 'static,
 ) -> Fact {
     let repository = repository.clone();
-    let answer = run_repository_io(env, move || query(Archive::open(&repository)?)).await;
+    let answer = run_repository_io(env, move || query(OpenRepository::open(&repository)?)).await;
     answer.unwrap_or_else(|error| Fact::No { reason: ErrorChain(&*error).to_string() })
 }
 
@@ -64,53 +64,55 @@ async fn begin(
     let keep = call.repository.keep;
     let open = async || {
         let repository = call.repository.clone();
-        run_repository_io(env, move || Archive::open(&repository)).await
+        run_repository_io(env, move || OpenRepository::open(&repository)).await
     };
     Ok(Some(match call.action.clone() {
         BackupAction::Prepare => {
-            let is_new = run_repository_io(env, move || Archive::create(&repository)).await?;
+            let is_new =
+                run_repository_io(env, move || OpenRepository::create(&repository)).await?;
             let note =
                 if is_new { "Created a new repository" } else { "The key opens the repository" };
             outcome.notes.push(note.to_owned());
             return Ok(None);
         }
         BackupAction::ChangeKey(new_key) => {
-            run_repository_io(env, move || Archive::change_key(&repository, &new_key)).await?;
+            run_repository_io(env, move || OpenRepository::change_key(&repository, &new_key))
+                .await?;
             return Ok(None);
         }
         BackupAction::Create(new) => {
             return sources::begin(env, open().await?, &new, &mut outcome.warnings).await;
         }
         BackupAction::Restore { instance, id, from, disk, is_blank } => {
-            let archive = open().await?;
+            let repository = open().await?;
             let target = open_disk_writable(env, &disk).await?;
             let start =
-                move || RestoreOperation::new(archive, &instance, id, &from, target, is_blank);
+                move || RestoreOperation::new(repository, &instance, id, &from, target, is_blank);
             Box::new(run_repository_io(env, start).await?)
         }
         BackupAction::Live(live) => {
             let LiveStage::Fill { index, is_blank } = live.stage else { return Ok(None) };
             let (from, disk) = live.disks.get(index).cloned().ok_or("there is no such disk")?;
-            let archive = open().await?;
+            let repository = open().await?;
             let target = open_disk_writable(env, &disk).await?;
             let start = move || {
-                RestoreOperation::new(archive, &live.name, live.id, &from, target, is_blank)
+                RestoreOperation::new(repository, &live.name, live.id, &from, target, is_blank)
             };
             Box::new(run_repository_io(env, start).await?)
         }
         BackupAction::Verify { instance, id, disks } => {
-            let archive = open().await?;
+            let repository = open().await?;
             Box::new(
                 run_repository_io(env, move || {
-                    VerifyOperation::new(archive, instance.as_ref(), id, disks)
+                    VerifyOperation::new(repository, instance.as_ref(), id, disks)
                 })
                 .await?,
             )
         }
         BackupAction::Prune(selection) => {
-            let archive = open().await?;
+            let repository = open().await?;
             let time_zone = call.repository.time_zone.clone();
-            let start = move || PruneOperation::new(archive, &selection, keep, &time_zone);
+            let start = move || PruneOperation::new(repository, &selection, keep, &time_zone);
             Box::new(run_repository_io(env, start).await?)
         }
     }))

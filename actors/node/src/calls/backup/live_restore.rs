@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use gantry_backup::{Archive, BackupNbdServer};
+use gantry_backup::{BackupNbdServer, OpenRepository};
 use gantry_hv::{DeadlineState, Progress};
 use gantry_model::config::backups::Repository;
 use gantry_model::rpc::calls::LiveRestore;
@@ -43,8 +43,9 @@ pub(crate) async fn export_backup(
         let name = live.name.clone();
         let id = live.id;
         let from = from.clone();
-        let start =
-            move || BackupNbdServer::start(Archive::open(&repository)?, &name, id, &from, listener);
+        let start = move || {
+            BackupNbdServer::start(OpenRepository::open(&repository)?, &name, id, &from, listener)
+        };
         exports.push(backup::run_repository_io(env, start).await?);
     }
     env.nbd_exports.lock().insert(live.instance, exports);

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::Read;
 
 use gantry_backup::{
-    Archive, BackupMetadata, BackupOperation, BaseBackup, CreateOperation, DiskSource, FilePrefix,
-    NbdSource, Source,
+    BackupMetadata, BackupOperation, BaseBackup, CreateOperation, DiskSource, FilePrefix,
+    NbdSource, OpenRepository, Source,
 };
 use gantry_hv::{
     FleecingDisk, FleecingExports, FleecingRequest, Freeze, Hypervisor, QuiesceReason,
@@ -209,7 +209,7 @@ async fn open_idle_source(
 /// Starts a backup. Returns `None` if an earlier attempt has completed it.
 pub(crate) async fn begin(
     env: &NodeEnv,
-    archive: Archive,
+    repository: OpenRepository,
     new: &NewBackup,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Box<dyn BackupOperation>>, Failure> {
@@ -217,10 +217,11 @@ pub(crate) async fn begin(
     let id = new.id;
     let full = new.full;
     let find = move || {
-        let base = (!archive.has(&name, id)?).then(|| BaseBackup::find(&archive, &name, id, full));
-        Ok(base.transpose()?.map(|base| (archive, base)))
+        let base =
+            (!repository.has(&name, id)?).then(|| BaseBackup::find(&repository, &name, id, full));
+        Ok(base.transpose()?.map(|base| (repository, base)))
     };
-    let Some((archive, base)) = backup::run_repository_io(env, find).await? else {
+    let Some((repository, base)) = backup::run_repository_io(env, find).await? else {
         return Ok(None);
     };
     warnings.extend(base.warning.clone());
@@ -234,7 +235,7 @@ pub(crate) async fn begin(
                 open_checkpoint_sources(env, &*hypervisor, new, &base, warnings).await?
             }
             _ => {
-                open_fleecing_sources(env, &*hypervisor, new, &archive.id().to_string(), &base)
+                open_fleecing_sources(env, &*hypervisor, new, &repository.id().to_string(), &base)
                     .await?
             }
         };
@@ -252,7 +253,7 @@ pub(crate) async fn begin(
     }
     let metadata = BackupMetadata { uuid: new.instance, instance: new.name.clone(), id, capture };
     let config = new.config.clone();
-    let create = move || CreateOperation::new(archive, base, metadata, config, sources);
+    let create = move || CreateOperation::new(repository, base, metadata, config, sources);
     Ok(Some(Box::new(backup::run_repository_io(env, create).await?)))
 }
 
