@@ -3,10 +3,11 @@
 //! - Running programs with a timeout ([`Command`], [`CommandRunner`]), as daemons that outlive us
 //!   ([`CommandRunner::spawn_daemon`]), or in a sandbox for untrusted input ([`SandboxedChild`]).
 //! - Identifying processes ([`ProcessIdentity`]) and learning how they ended ([`OrphanReaper`]).
-//! - The machine's resources ([`NodeResources`], [`DiskSpace`]).
+//! - The machine's resources ([`NodeResources`], [`DiskSpace`]), and how much of them the machine
+//!   and its guests use ([`Meter`], [`Counters`]).
 //! - Crash-safe files ([`fs::durable`]), sparse files ([`fs::sparse`]), the node administrator's
 //!   allowlists ([`PathList`]), and attached disks ([`Device`]).
-//! - Running blocking work ([`Blocking`]).
+//! - Running blocking work ([`Blocking`]), and timing out work that makes no progress ([`stall`]).
 //! - Persistent state ([`RecordStore`]) and fault injection ([`Injector`]) for the fake backends.
 //!
 //! Hypervisors, storage backends and the node's actors use this crate. It knows nothing about

@@ -69,7 +69,8 @@ pub fn with_disabled<T>(guard: Option<Guard>, run: impl FnOnce() -> T) -> T {
     outcome
 }
 
-/// The stages of a logical unit, in order. A panic can be injected into each.
+/// The stages of a logical unit, in order: declare its locks, list the facts that it needs from
+/// nodes, check its prerequisites, and choose its next step. A panic can be injected into each.
 pub const UNIT_STAGES: [&str; 4] = ["locks", "facts", "check", "next"];
 
 #[cfg(feature = "fault-injection")]
@@ -79,8 +80,8 @@ thread_local! {
         const { std::cell::Cell::new(None) };
 }
 
-/// Makes logical units on this thread panic at a stage, after N successful calls there. `None` ends
-/// this.
+/// With `Some((stage, n))`, makes logical units on this thread panic in `stage` after `n` more
+/// calls of that stage. `None` turns the injection off.
 #[cfg(feature = "fault-injection")]
 pub fn inject_unit_panic(at: Option<(&'static str, u32)>) {
     INJECTED_PANIC.set(at);

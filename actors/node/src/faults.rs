@@ -1,4 +1,6 @@
 //! Turns errors of hypervisors and storages into the faults that the master gets.
+//!
+//! `attempted` is the action that failed, such as "list volumes". It becomes the fault's message.
 
 use gantry_hv::HvError;
 use gantry_model::errors::Fault;

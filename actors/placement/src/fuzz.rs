@@ -30,7 +30,7 @@ fn compute(description: Description) {
 }
 
 #[test]
-fn any_text_is_a_cluster_that_comes_back_or_refused() {
+fn any_cluster_text_is_rejected_or_round_trips() {
     bolero::check!().for_each(|bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         if let Ok(description) = read(&text, DuplicateNames::Reject) {

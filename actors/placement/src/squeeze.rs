@@ -89,8 +89,8 @@ pub fn switch_and_balance(
 ) -> SqueezeResult {
     let options = BalanceOptions {
         gain_min: 0.0,
-        gain_min_below: 0.0,
-        excess_min: f64::NEG_INFINITY,
+        gain_min_applies_below: 0.0,
+        optimum_tolerance: f64::NEG_INFINITY,
         ..BalanceOptions::default()
     };
     let mut switched = cluster.clone();

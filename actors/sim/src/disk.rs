@@ -23,33 +23,33 @@ pub(crate) enum DiskUse {
 pub(crate) struct SimDisk {
     pub(crate) machine: MachineNumber,
     pub(crate) used_for: DiskUse,
-    pub(crate) bytes: FaultyDisk,
+    pub(crate) inner: FaultyDisk,
     pub(crate) schedule: CrashSchedule,
 }
 
 impl Disk for SimDisk {
     fn open_log(&self) -> io::Result<Box<dyn StorageBackend>> {
-        Ok(Box::new(SimBackend { disk: self.clone(), bytes: self.bytes.open_log()? }))
+        Ok(Box::new(SimBackend { disk: self.clone(), inner: self.inner.open_log()? }))
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.bytes.read(name)
+        self.inner.read(name)
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        self.bytes.replace(name, bytes)
+        self.inner.replace(name, bytes)
     }
 
     fn open_history(&self) -> io::Result<Box<dyn HistoryFiles>> {
-        self.bytes.open_history()
+        self.inner.open_history()
     }
 
     fn free_bytes(&self) -> io::Result<Option<u64>> {
-        self.bytes.free_bytes()
+        self.inner.free_bytes()
     }
 
     fn simulated_sync_delay(&self) -> Duration {
-        self.bytes.simulated_sync_delay()
+        self.inner.simulated_sync_delay()
     }
 }
 
@@ -57,27 +57,27 @@ impl Disk for SimDisk {
 #[derive(Debug)]
 struct SimBackend {
     disk: SimDisk,
-    bytes: Box<dyn StorageBackend>,
+    inner: Box<dyn StorageBackend>,
 }
 
 impl StorageBackend for SimBackend {
     fn len(&self) -> io::Result<u64> {
-        self.bytes.len()
+        self.inner.len()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.bytes.read(offset, out)
+        self.inner.read(offset, out)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.bytes.set_len(len)
+        self.inner.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
         let SimDisk { machine, used_for, schedule, .. } = &self.disk;
         schedule.pass_flush_point(*machine, *used_for, FlushPhase::Before);
         // This fails if the crash point above has cut the power.
-        let synced = self.bytes.sync_data();
+        let synced = self.inner.sync_data();
         if synced.is_ok() {
             schedule.pass_flush_point(*machine, *used_for, FlushPhase::After);
         }
@@ -85,10 +85,10 @@ impl StorageBackend for SimBackend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.bytes.write(offset, data)
+        self.inner.write(offset, data)
     }
 
     fn close(&self) -> io::Result<()> {
-        self.bytes.close()
+        self.inner.close()
     }
 }

@@ -150,7 +150,7 @@ impl Machine {
         let disk = |used_for| SimDisk {
             machine: number,
             used_for,
-            bytes: FaultyDisk::in_memory(),
+            inner: FaultyDisk::in_memory(),
             schedule: env.schedule.clone(),
         };
         Self {
@@ -222,7 +222,7 @@ impl Machine {
             network: env.network.clone(),
             node: self.id(),
             sim: platform.sim_node().expect("the platform is simulated"),
-            disks: [self.log.bytes.clone(), self.journal.bytes.clone()],
+            disks: [self.log.inner.clone(), self.journal.inner.clone()],
         };
         env.management.mark_powered_on(self.name.as_str(), power.clone());
         if let Some(plan) = plan {
@@ -320,11 +320,11 @@ impl Machine {
     }
 
     pub fn set_flush_delay(&self, duration: Duration) {
-        self.log.bytes.set_sync_delay(duration);
+        self.log.inner.set_sync_delay(duration);
     }
 
     pub fn fill_log_disk(&self, bytes: Option<u64>) {
-        self.log.bytes.fill_up(bytes);
+        self.log.inner.fill_up(bytes);
     }
 
     pub fn crash_agent_at(&self, spec: CrashSpec) {
@@ -345,15 +345,15 @@ impl Machine {
         self.holds_log = self.should_hold_log.load(Ordering::Acquire);
         self.log_in_use = false;
         if !self.holds_log {
-            self.log.bytes = FaultyDisk::in_memory();
+            self.log.inner = FaultyDisk::in_memory();
         }
     }
 
     /// Erases the log and the journal.
     pub fn lose_disks(&mut self) {
         self.log_in_use = false;
-        self.log.bytes = FaultyDisk::in_memory();
-        self.journal.bytes = FaultyDisk::in_memory();
+        self.log.inner = FaultyDisk::in_memory();
+        self.journal.inner = FaultyDisk::in_memory();
     }
 
     /// Adopts the settings with which the machine rejoins the cluster, from the next boot on.

@@ -161,8 +161,8 @@ impl MoveArgs {
             ignore_soft_errors: self.ignore_soft_errors,
             evacuate_only: self.evac_mode,
             gain_min: stop.min_gain,
-            gain_min_below: stop.min_gain_limit,
-            excess_min: stop.min_score,
+            gain_min_applies_below: stop.min_gain_limit,
+            optimum_tolerance: stop.min_score,
             n_moves_max: stop.n_max(),
         }
     }

@@ -12,9 +12,9 @@ impl FakeGuestStore {
     /// # Errors
     /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn crash_guest(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        self.with_lock(move |view| {
-            for node in view.nodes_with(instance)? {
-                view.terminate(&node, instance, None)?;
+        self.with_lock(move |store| {
+            for node in store.nodes_with(instance)? {
+                store.terminate(&node, instance, None)?;
             }
             Ok(())
         })
@@ -26,9 +26,9 @@ impl FakeGuestStore {
     /// # Errors
     /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn user_shutdown(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        self.with_lock(move |view| {
-            for node in view.nodes_with(instance)? {
-                view.terminate(&node, instance, Some(Shutdown::ByGuest))?;
+        self.with_lock(move |store| {
+            for node in store.nodes_with(instance)? {
+                store.terminate(&node, instance, Some(Shutdown::ByGuest))?;
             }
             Ok(())
         })
@@ -42,9 +42,9 @@ impl FakeGuestStore {
     pub async fn cut_power(&self, node: &str) -> Result<(), HvError> {
         let node = node.to_owned();
         self.unsubscribe(&node);
-        self.with_lock(move |view| {
-            for instance in view.instances_on(&node)? {
-                view.terminate(&node, instance, None)?;
+        self.with_lock(move |store| {
+            for instance in store.instances_on(&node)? {
+                store.terminate(&node, instance, None)?;
             }
             Ok(())
         })
@@ -60,9 +60,9 @@ impl FakeGuestStore {
         instance: InstanceUuid,
         ignore: bool,
     ) -> Result<(), HvError> {
-        self.with_lock(move |view| {
-            for node in view.nodes_with(instance)? {
-                view.update_guest(&node, instance, |guest| guest.ignores_power_button = ignore)?;
+        self.with_lock(move |store| {
+            for node in store.nodes_with(instance)? {
+                store.update_guest(&node, instance, |guest| guest.ignores_power_button = ignore)?;
             }
             Ok(())
         })
@@ -79,9 +79,9 @@ impl FakeGuestStore {
         instance: InstanceUuid,
         unreadable: bool,
     ) -> Result<(), HvError> {
-        self.with_lock(move |view| {
-            for node in view.nodes_with(instance)? {
-                view.update_guest(&node, instance, |guest| guest.unreadable = unreadable)?;
+        self.with_lock(move |store| {
+            for node in store.nodes_with(instance)? {
+                store.update_guest(&node, instance, |guest| guest.unreadable = unreadable)?;
             }
             Ok(())
         })

@@ -20,8 +20,8 @@ impl FakeHypervisor {
         change: impl FnOnce(&mut FakeGuest) + Send + 'static,
     ) -> Result<(), HvError> {
         self.require_running_guest(instance).await?;
-        self.apply_effect(FakeEffect::Change, instance, move |view, node| {
-            view.update_guest(node, instance, change).map(drop)
+        self.apply_effect(FakeEffect::Change, instance, move |store, node| {
+            store.update_guest(node, instance, change).map(drop)
         })
         .await
     }

@@ -66,18 +66,18 @@ impl FakeHypervisor {
         let watch = Arc::clone(&self.watch);
         let local = self
             .guest_store
-            .with_lock(move |view| {
-                let guest = view.guest(&node, instance)?;
+            .with_lock(move |store| {
+                let guest = store.guest(&node, instance)?;
                 if guest.as_ref().is_some_and(|guest| guest.unreadable) {
                     return Ok(None);
                 }
-                let last_exit = view.last_exit(&node, instance)?;
+                let last_exit = store.last_exit(&node, instance)?;
                 if let Some(guest) = &guest {
                     if watch.attach(instance) && guest.started {
                         watch.push(instance, guest.spec.epoch, GuestChange::Started);
                     }
                 } else if let Some(end) = last_exit.filter(|end| !end.reported) {
-                    view.mark_exit_reported(&node, instance)?;
+                    store.mark_exit_reported(&node, instance)?;
                     if end.executed {
                         let change = GuestChange::Exited { detail: String::new(), signal: None };
                         watch.push(instance, end.epoch, change);
@@ -100,7 +100,7 @@ impl FakeHypervisor {
             return Err(HvError::Injected { attempt: describe_effect(effect), instance });
         }
         let node = self.node.clone();
-        self.guest_store.with_lock(move |view| action(view, &node)).await?;
+        self.guest_store.with_lock(move |store| action(store, &node)).await?;
         self.guest_store.injector().after_effect(effect).await;
         Ok(())
     }
@@ -130,8 +130,8 @@ impl FakeHypervisor {
         }
         let began = local.guest.is_some_and(|guest| guest.started);
         if !began && !paused {
-            let begin = self.apply_effect(FakeEffect::Begin, instance, move |view, node| {
-                view.begin(node, instance)
+            let begin = self.apply_effect(FakeEffect::Begin, instance, move |store, node| {
+                store.begin(node, instance)
             });
             if let Err(error) = begin.await {
                 // As with a real hypervisor, a failed start leaves nothing behind.
@@ -147,8 +147,8 @@ impl FakeHypervisor {
         let instance = spec.instance;
         let spec = spec.clone();
         let watch = Arc::clone(&self.watch);
-        self.apply_effect(FakeEffect::Create, instance, move |view, node| {
-            view.create(node, &spec)?;
+        self.apply_effect(FakeEffect::Create, instance, move |store, node| {
+            store.create(node, &spec)?;
             watch.attach(instance);
             Ok(())
         })
@@ -172,8 +172,8 @@ impl FakeHypervisor {
             }
         }
         let mut events = self.watch.events.subscribe();
-        self.apply_effect(FakeEffect::PowerButton, instance, move |view, node| {
-            view.press_power_button(node, instance)
+        self.apply_effect(FakeEffect::PowerButton, instance, move |store, node| {
+            store.press_power_button(node, instance)
         })
         .await?;
         while self.lookup(instance).await?.guest.is_some() {
@@ -191,16 +191,16 @@ impl FakeHypervisor {
     }
 
     pub(super) async fn kill_guest(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        self.apply_effect(FakeEffect::Kill, instance, move |view, node| {
-            view.update_guest(node, instance, |guest| guest.stop_requested = true)?;
-            view.terminate(node, instance, Some(Shutdown::ByHypervisor))
+        self.apply_effect(FakeEffect::Kill, instance, move |store, node| {
+            store.update_guest(node, instance, |guest| guest.stop_requested = true)?;
+            store.terminate(node, instance, Some(Shutdown::ByHypervisor))
         })
         .await
     }
 
     async fn list_all(&self) -> Result<Listing, HvError> {
         let node = self.node.clone();
-        let instances = self.guest_store.with_lock(move |view| view.instances_on(&node)).await?;
+        let instances = self.guest_store.with_lock(move |store| store.instances_on(&node)).await?;
         let mut listing = Listing::default();
         for instance in instances {
             match self.lookup(instance).await {
@@ -388,7 +388,9 @@ impl Hypervisor for FakeHypervisor {
         epoch: RunEpoch,
     ) -> BoxFuture<'_, Result<(), HvError>> {
         let node = self.node.clone();
-        Box::pin(self.guest_store.with_lock(move |view| view.allow_restart(&node, instance, epoch)))
+        Box::pin(
+            self.guest_store.with_lock(move |store| store.allow_restart(&node, instance, epoch)),
+        )
     }
 
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {
@@ -432,8 +434,8 @@ impl Reset for FakeHypervisor {
             if self.lookup(instance).await?.guest.is_none() {
                 return Err(HvError::NotRunning { instance });
             }
-            self.apply_effect(FakeEffect::Reset, instance, move |view, node| {
-                view.reset(node, instance, Some(mark))
+            self.apply_effect(FakeEffect::Reset, instance, move |store, node| {
+                store.reset(node, instance, Some(mark))
             })
             .await
         })

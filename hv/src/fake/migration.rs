@@ -39,8 +39,8 @@ impl FakeHypervisor {
         }
         let spec = spec.clone();
         let watch = Arc::clone(&self.watch);
-        self.apply_effect(FakeEffect::Accept, instance, move |view, node| {
-            view.accept(node, &spec)?;
+        self.apply_effect(FakeEffect::Accept, instance, move |store, node| {
+            store.accept(node, &spec)?;
             watch.attach(instance);
             Ok(())
         })
@@ -57,13 +57,15 @@ impl FakeHypervisor {
         if migration.timeout.state() == DeadlineState::Canceled {
             return Err(HvError::MigrationCanceled { instance });
         }
-        let accepted =
-            self.guest_store.with_lock(move |view| view.migration_target(instance, epoch)).await?;
+        let accepted = self
+            .guest_store
+            .with_lock(move |store| store.migration_target(instance, epoch))
+            .await?;
         if accepted.is_none() {
             return Err(HvError::NotAccepted { instance, epoch });
         }
-        self.apply_effect(FakeEffect::Transfer, instance, move |view, node| {
-            view.transfer(node, instance, epoch)
+        self.apply_effect(FakeEffect::Transfer, instance, move |store, node| {
+            store.transfer(node, instance, epoch)
         })
         .await
     }
@@ -71,6 +73,7 @@ impl FakeHypervisor {
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
         let local = self.lookup(instance).await?;
         let Some(guest) = local.guest.filter(|guest| guest.spec.epoch == epoch) else {
+            // If the guest ran here and has exited since, an earlier attempt has resumed it.
             let has_ended = local.last_exit.is_some_and(|end| end.epoch == epoch && end.executed);
             return if has_ended { Ok(()) } else { Err(HvError::NotRunning { instance }) };
         };
@@ -83,8 +86,8 @@ impl FakeHypervisor {
             return Err(HvError::NotArrived { instance, reason });
         }
         let resumed = self
-            .apply_effect(FakeEffect::Resume, instance, move |view, node| {
-                view.resume(node, instance)
+            .apply_effect(FakeEffect::Resume, instance, move |store, node| {
+                store.resume(node, instance)
             })
             .await;
         if resumed.is_err() && guest.incoming {
@@ -135,6 +138,7 @@ impl LiveMigration for FakeHypervisor {
             Ok(guest.map(|guest| MovableGuest {
                 cpu_level: 0,
                 non_live_reason: None,
+                // Fake guests have no bus on which devices would need to keep their positions.
                 positions: Default::default(),
                 dimms: Vec::new(),
                 report: guest_report(&guest),

@@ -26,8 +26,8 @@ impl DiskResize for FakeHypervisor {
                 let bytes = size_bytes;
                 return Err(HvError::WouldShrink { instance, disk, seen_bytes, bytes });
             }
-            self.apply_effect(FakeEffect::ResizeDisk, instance, move |view, node| {
-                let changed = view.update_guest(node, instance, |guest| {
+            self.apply_effect(FakeEffect::ResizeDisk, instance, move |store, node| {
+                let changed = store.update_guest(node, instance, |guest| {
                     for volume in guest.spec.disks.iter_mut().filter(|known| known.uuid == disk) {
                         volume.size = MiB::from_bytes_floor(size_bytes);
                     }

@@ -205,9 +205,9 @@ impl FakeGuestStore {
     /// # Errors
     /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn violations(&self) -> Result<Vec<String>, HvError> {
-        self.with_lock(|view| {
-            let names = view.records.names("violation.")?;
-            names.iter().map(|name| Ok(view.get(name)?.unwrap_or_default())).collect()
+        self.with_lock(|store| {
+            let names = store.records.names("violation.")?;
+            names.iter().map(|name| Ok(store.get(name)?.unwrap_or_default())).collect()
         })
         .await
     }
@@ -217,11 +217,11 @@ impl FakeGuestStore {
     /// # Errors
     /// `Io` or `NoThread` if the store's records cannot be accessed.
     pub async fn list_guests(&self) -> Result<Vec<FakeGuestInfo>, HvError> {
-        self.with_lock(|view| {
-            let names = view.records.names("guest.")?;
+        self.with_lock(|store| {
+            let names = store.records.names("guest.")?;
             let running = names.iter().filter_map(|name| {
                 let (instance, node) = parse_guest_key(name)?;
-                let guest: io::Result<Option<FakeGuest>> = view.get(name);
+                let guest: io::Result<Option<FakeGuest>> = store.get(name);
                 Some(guest.map(|guest| {
                     let executes = guest.as_ref().is_some_and(FakeGuest::is_executing);
                     let spec = guest.map(|guest| guest.spec);
@@ -277,8 +277,8 @@ impl FakeGuestStore {
 
     fn press_keys(&self, node: &str, instance: InstanceUuid, keys: &[u8]) {
         let pressed = self.inner.store.with_exclusive_access(|records| {
-            let mut view = LockedStore { guest_store: self, records };
-            keys.iter().try_for_each(|key| view.press_key(node, instance, *key))
+            let mut store = LockedStore { guest_store: self, records };
+            keys.iter().try_for_each(|key| store.press_key(node, instance, *key))
         });
         if let Err(error) = pressed {
             tracing::warn!(%instance, %error, "a key did not reach a fake guest");

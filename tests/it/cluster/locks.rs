@@ -184,7 +184,8 @@ fn the_locks_of_an_ended_job_are_freed_even_if_the_release_is_lost() {
         }
         let locks = cluster.system(MachineNumber(1)).actor_ref::<QueryLocks>(locks_path());
         let mut revision = cluster.store().revision_watch();
-        // A revision watcher wakes before the entry's proposer, so it can fill the mailbox first.
+        // Fill the lock actor's mailbox after every commit. This task wakes before the job learns
+        // that its end is committed, so the mailbox is full when the job sends its release.
         while cluster.state().unfinished.contains(&first) {
             revision.changed().await.expect("the store is running");
             while locks.tell(QueryLocks {}).is_ok() {}

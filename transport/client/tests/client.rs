@@ -262,6 +262,7 @@ async fn a_node_whose_daemon_does_not_run_is_still_part_of_its_cluster() {
     let error = Client::discover(dir.path(), None).await.expect_err("nobody is there");
     let text = "no daemon answers at 192.0.2.7:1811: the daemon is not running";
     assert_eq!(error.to_string(), text);
+    // Connecting to another node needs client credentials, which this directory does not have.
     let other = Client::discover(dir.path(), Some("192.0.2.8:1811")).await;
     assert!(matches!(other, Err(ClientError::NotACluster { .. })), "no right to ask another");
 }

@@ -27,7 +27,7 @@ pub enum LockEvent {
     },
     /// Opportunistically acquires those of `names` that are free of conflicting holders and
     /// waiters. It never waits.
-    AcquireFree {
+    AcquireOpportunistic {
         job: JobId,
         attempt: JobAttempt,
         /// If fewer locks than this are free, none is acquired.

@@ -61,8 +61,9 @@ impl LockTable {
                 let outcome = self.acquire(job, attempt, priority, changes, &mut effects);
                 report_error(outcome, job, attempt, &mut effects);
             }
-            LockEvent::AcquireFree { job, attempt, at_least, names, mode } => {
-                let outcome = self.acquire_free(job, attempt, at_least, names, mode, &mut effects);
+            LockEvent::AcquireOpportunistic { job, attempt, at_least, names, mode } => {
+                let outcome =
+                    self.acquire_opportunistic(job, attempt, at_least, names, mode, &mut effects);
                 report_error(outcome, job, attempt, &mut effects);
             }
             LockEvent::Release { job } => self.evict(job, LockError::Withdrawn, &mut effects),
@@ -170,7 +171,7 @@ impl LockTable {
         Ok(())
     }
 
-    fn acquire_free(
+    fn acquire_opportunistic(
         &mut self,
         job: JobId,
         attempt: JobAttempt,

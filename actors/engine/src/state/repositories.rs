@@ -113,7 +113,7 @@ fn scheduled_job(op: OpCode, repository: &Repository, due: Timestamp) -> NewJob 
 
 fn is_covered(instance: &Instance, repository: &Repository) -> bool {
     let has_data =
-        instance.disks.is_empty() || instance.disk_template.rules().kind != DiskKind::Record;
+        instance.disks.is_empty() || instance.disk_template.rules().kind != DiskKind::Fake;
     has_data && repository.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn comes_back(request: &OpRequest) {
+fn assert_round_trips(request: &OpRequest) {
     let text = serde_json::to_string(request).expect("encodes");
     assert_eq!(&serde_json::from_str::<OpRequest>(&text).expect("is read again"), request);
     let bytes = gantry_wire::encode(request).expect("encodes");
@@ -14,19 +14,19 @@ fn comes_back(request: &OpRequest) {
 }
 
 #[test]
-fn any_json_is_an_opcode_that_comes_back_or_refused() {
+fn any_json_is_rejected_or_round_trips() {
     bolero::check!().for_each(|bytes: &[u8]| {
         if let Ok(request) = serde_json::from_slice::<OpRequest>(bytes) {
-            comes_back(&request);
+            assert_round_trips(&request);
         }
     });
 }
 
 #[test]
-fn any_message_is_an_opcode_that_comes_back_or_refused() {
+fn any_message_is_rejected_or_round_trips() {
     bolero::check!().for_each(|bytes: &[u8]| {
         if let Ok(request) = gantry_wire::decode::<OpRequest>(bytes) {
-            comes_back(&request);
+            assert_round_trips(&request);
         }
     });
 }

@@ -64,7 +64,7 @@ pub type GanetiDocument = Value;
 /// The jobs that an opcode has submitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmittedJobs {
-    /// The log fills this in when it assigns the ids.
+    /// The Raft state machine fills this in when it assigns the job ids.
     pub jobs: Vec<SubmittedJob>,
 }
 
@@ -80,7 +80,7 @@ list_struct! {
 /// The result of [`InstanceMultiAlloc`](super::InstanceMultiAlloc).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchAllocation {
-    /// One job for each of `allocatable`. The log fills this in.
+    /// One job for each of `allocatable`. The Raft state machine fills this in.
     pub jobs: Vec<SubmittedJob>,
     pub allocatable: Vec<InstanceName>,
     /// The instances for which no node has enough resources.
@@ -139,7 +139,8 @@ list_struct! {
     }
 }
 
-/// Where another cluster can read an instance that [`BackupPrepare`](super::BackupPrepare) offers.
+/// The result of [`BackupPrepare`](super::BackupPrepare), which prepares an instance for a move to
+/// another cluster. It tells that cluster where to fetch the disks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveOffer {
     /// The UUID of the node that has the disks.
@@ -148,7 +149,7 @@ pub struct MoveOffer {
     pub address: String,
     /// The fingerprint of this cluster's certificate authority.
     pub authority: String,
-    /// The serial number of the instance after the offer.
+    /// The serial number of the instance after the opcode, which may have marked it offline.
     pub serial: u64,
 }
 

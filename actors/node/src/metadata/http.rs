@@ -58,10 +58,10 @@ impl Status {
 }
 
 /// Returns the OS parameters as JSON, each with its value and its visibility.
-fn format_parameters(answers: &GuestMetadata) -> String {
+fn format_parameters(guest_data: &GuestMetadata) -> String {
     let public =
-        answers.metadata.public.iter().map(|(name, value)| (&**name, json!([value, "public"])));
-    let hidden = [(&answers.metadata.private, "private"), (&answers.secret, "secret")];
+        guest_data.metadata.public.iter().map(|(name, value)| (&**name, json!([value, "public"])));
+    let hidden = [(&guest_data.metadata.private, "private"), (&guest_data.secret, "secret")];
     let hidden = hidden.into_iter().flat_map(|(params, visibility)| {
         params.names().map(move |name| (name, json!([params.reveal(name), visibility])))
     });
@@ -72,20 +72,20 @@ fn format_parameters(answers: &GuestMetadata) -> String {
 
 /// Finds the requested resource. The error is the status of the response.
 fn route<'a>(
-    answers: &'a GuestMetadata,
+    guest_data: &'a GuestMetadata,
     method: &str,
     target: &'a str,
 ) -> Result<Resource<'a>, Status> {
     let path = target.split('?').next().and_then(|path| path.strip_prefix("/ganeti/latest/"));
     let named =
-        |name| answers.metadata.public.get(name).map(|path| Resource::NamedFile(path.as_ref()));
+        |name| guest_data.metadata.public.get(name).map(|path| Resource::NamedFile(path.as_ref()));
     let found = match path.unwrap_or_default() {
         // As in Ganeti, these have no content.
         "meta_data.json" | "read" | "write" => Some(Resource::Text(String::new())),
-        "os/parameters.json" => Some(Resource::Text(format_parameters(answers))),
+        "os/parameters.json" => Some(Resource::Text(format_parameters(guest_data))),
         "os/package" => named("os-package"),
         "os/os-install-package" => {
-            named("os-install-package").or(answers.package.as_deref().map(Resource::OwnFile))
+            named("os-install-package").or(guest_data.package.as_deref().map(Resource::OwnFile))
         }
         other => other
             .strip_prefix("os/scripts/")
@@ -124,14 +124,18 @@ fn open_file(path: &Path, allowed: Option<&ImagePaths>) -> Option<(std::fs::File
 }
 
 pub(super) struct Server {
-    answers: Arc<GuestMetadata>,
+    guest_data: Arc<GuestMetadata>,
     scripts: Arc<dyn Scripts>,
     allowed: ImagePaths,
 }
 
 impl Server {
-    pub(super) fn new(env: &NodeEnv, answers: Arc<GuestMetadata>) -> Self {
-        Self { answers, scripts: Arc::clone(&env.scripts), allowed: env.content.images().clone() }
+    pub(super) fn new(env: &NodeEnv, guest_data: Arc<GuestMetadata>) -> Self {
+        Self {
+            guest_data,
+            scripts: Arc::clone(&env.scripts),
+            allowed: env.content.images().clone(),
+        }
     }
 
     /// Opens a file on a thread that may block.
@@ -143,7 +147,7 @@ impl Server {
                 let scripts = Arc::clone(&self.scripts);
                 let definitions =
                     tokio::task::spawn_blocking(move || scripts.os_definitions()).await.ok()?;
-                let definition = find_usable(&definitions, &self.answers.metadata.os).ok()?;
+                let definition = find_usable(&definitions, &self.guest_data.metadata.os).ok()?;
                 (Path::new(&definition.path).join(name), None)
             }
             Resource::Text(_) => return None,
@@ -153,11 +157,11 @@ impl Server {
 
     async fn respond(&self, stream: &mut TcpStream) -> io::Result<()> {
         let [method, target] = timeout(REQUEST_TIMEOUT, read_request(stream)).await??;
-        let (status, text) = match route(&self.answers, &method, &target) {
+        let (status, text) = match route(&self.guest_data, &method, &target) {
             Ok(Resource::Text(text)) => (Status::Ok, text),
             Ok(resource) => match self.open(&resource).await {
                 Some((file, length)) => {
-                    self.answers.was_asked.store(true, Ordering::Relaxed);
+                    self.guest_data.was_fetched.store(true, Ordering::Relaxed);
                     stream.write_all(format_head(Status::Ok, length).as_bytes()).await?;
                     let mut file = tokio::fs::File::from_std(file).take(length);
                     return tokio::io::copy(&mut file, stream).await.map(drop);
@@ -166,7 +170,7 @@ impl Server {
             },
             Err(status) => (status, String::new()),
         };
-        self.answers.was_asked.fetch_or(status == Status::Ok, Ordering::Relaxed);
+        self.guest_data.was_fetched.fetch_or(status == Status::Ok, Ordering::Relaxed);
         stream.write_all((format_head(status, text.len() as u64) + &text).as_bytes()).await
     }
 
@@ -195,7 +199,7 @@ mod tests {
 
     use super::*;
 
-    fn answers() -> GuestMetadata {
+    fn guest_data() -> GuestMetadata {
         let params_with = |name: &str| [(name.to_owned(), "1".to_owned())];
         let public = params_with("a").into();
         let private = params_with("b").into_iter().collect();
@@ -203,7 +207,7 @@ mod tests {
             metadata: Metadata { os: "noop".into(), public, private },
             secret: params_with("c").into_iter().collect(),
             package: None,
-            was_asked: false.into(),
+            was_fetched: false.into(),
         }
     }
 
@@ -211,19 +215,22 @@ mod tests {
     #[test]
     fn parameters_have_their_visibility() {
         let text = r#"{"a":["1","public"],"b":["1","private"],"c":["1","secret"]}"#;
-        let answers = answers();
-        let found = route(&answers, "GET", "/ganeti/latest/os/parameters.json");
+        let guest_data = guest_data();
+        let found = route(&guest_data, "GET", "/ganeti/latest/os/parameters.json");
         assert_eq!(found, Ok(Resource::Text(text.into())));
     }
 
     #[test]
     fn only_the_known_scripts_are_served() {
-        let answers = answers();
-        let script = route(&answers, "GET", "/ganeti/latest/os/scripts/create");
+        let guest_data = guest_data();
+        let script = route(&guest_data, "GET", "/ganeti/latest/os/scripts/create");
         assert_eq!(script, Ok(Resource::Script("create")));
         for target in ["/ganeti/latest/os/scripts/../hooks", "/ganeti/latest/os/package", "/"] {
-            assert_eq!(route(&answers, "GET", target), Err(Status::NotFound));
+            assert_eq!(route(&guest_data, "GET", target), Err(Status::NotFound));
         }
-        assert_eq!(route(&answers, "GET", "/ganeti/latest/write"), Err(Status::MethodNotAllowed));
+        assert_eq!(
+            route(&guest_data, "GET", "/ganeti/latest/write"),
+            Err(Status::MethodNotAllowed)
+        );
     }
 }

@@ -61,7 +61,7 @@ async fn set_up(env: &NodeEnv, tap: &str) -> Result<[OwnedFd; 2], Failure> {
 pub(crate) async fn serve(
     env: &NodeEnv,
     spec: &GuestSpec,
-    answers: Arc<GuestMetadata>,
+    guest_data: Arc<GuestMetadata>,
 ) -> Result<(), Failure> {
     let nic = spec.nics.iter().find(|nic| nic.is_for_communication());
     let nic = nic.ok_or("the guest has no communication interface")?;
@@ -70,11 +70,11 @@ pub(crate) async fn serve(
     };
     let tap = gantry_hv::kvm::tap_name(nic);
     let index = if_nametoindex(tap.as_str()).map_err(|_| "the guest has no tap")?;
-    if !env.metadata.add(index, &answers) {
+    if !env.metadata.add(index, &guest_data) {
         return Ok(());
     }
     let [dhcp, http] = set_up(env, &tap).await?;
-    let server = http::Server::new(env, answers);
+    let server = http::Server::new(env, guest_data);
     let work = async move {
         let gone = async {
             while if_nametoindex(tap.as_str()) == Ok(index) {

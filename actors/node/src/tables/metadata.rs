@@ -16,14 +16,15 @@ pub(crate) struct GuestMetadata {
     pub(crate) secret: PrivateParams,
     /// The OS definition for a helper guest.
     pub(crate) package: Option<PathBuf>,
-    pub(crate) was_asked: AtomicBool,
+    /// Whether the guest has made a successful request.
+    pub(crate) was_fetched: AtomicBool,
 }
 
 impl GuestMetadata {
     pub(crate) fn new(spec: &GuestSpec) -> Self {
         let metadata = spec.metadata.as_deref().cloned().unwrap_or_default();
-        let (secret, package, was_asked) = Default::default();
-        Self { metadata, secret, package, was_asked }
+        let (secret, package, was_fetched) = Default::default();
+        Self { metadata, secret, package, was_fetched }
     }
 
     pub(crate) fn for_helper(spec: &GuestSpec, secret: &SecretParams, package: PathBuf) -> Self {
@@ -34,8 +35,8 @@ impl GuestMetadata {
         Self { secret, package: Some(package), ..Self::new(spec) }
     }
 
-    pub(crate) fn was_asked(&self) -> bool {
-        self.was_asked.load(Ordering::Relaxed)
+    pub(crate) fn was_fetched(&self) -> bool {
+        self.was_fetched.load(Ordering::Relaxed)
     }
 }
 
@@ -45,10 +46,10 @@ pub(crate) struct MetadataServices(Mutex<BTreeMap<u32, Weak<GuestMetadata>>>);
 
 impl MetadataServices {
     /// Registers a service. Returns false if the tap device already has one.
-    pub(crate) fn add(&self, index: u32, answers: &Arc<GuestMetadata>) -> bool {
+    pub(crate) fn add(&self, index: u32, guest_data: &Arc<GuestMetadata>) -> bool {
         let mut services = self.0.lock();
-        services.retain(|_, answers| answers.strong_count() > 0);
-        let added = Arc::downgrade(answers);
+        services.retain(|_, guest_data| guest_data.strong_count() > 0);
+        let added = Arc::downgrade(guest_data);
         services.entry(index).or_insert_with(|| added.clone()).ptr_eq(&added)
     }
 }

@@ -178,7 +178,7 @@ pub(super) fn check_readable(instance: &Instance) -> Result<(), Fault> {
 
 /// Like [`check_readable`], but accepts damaged disks, such as those of an unfinished restore.
 pub(super) fn check_writable(instance: &Instance) -> Result<(), Fault> {
-    if !instance.disks.is_empty() && instance.disk_template.rules().kind == DiskKind::Record {
+    if !instance.disks.is_empty() && instance.disk_template.rules().kind == DiskKind::Fake {
         return Err(wrong_state(format!(
             "disks of template {} hold no data",
             instance.disk_template

@@ -34,7 +34,7 @@ impl LogicalUnit for ImageCapture {
         let instance = guest::find(state, &self.instance_name)?;
         let node = guest::primary(state, instance)?;
         let name = &instance.name;
-        let has_data = instance.disk_template.rules().kind != DiskKind::Record;
+        let has_data = instance.disk_template.rules().kind != DiskKind::Fake;
         let Some(disk) = instance.disks.first().filter(|disk| has_data && !disk.is_firmware())
         else {
             return Err(wrong_state(format!("instance {name} has no disk with data")));

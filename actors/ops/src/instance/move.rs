@@ -214,7 +214,7 @@ impl LogicalUnit for InstanceMove {
             let message =
                 log_lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
             steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).with_message(message));
-            if old.disk_template.rules().kind != DiskKind::Record {
+            if old.disk_template.rules().kind != DiskKind::Fake {
                 // This fails while a disk is mounted.
                 steps.extend(activation_steps(old, source.uuid, false));
                 let pairs = old.disks.iter().zip(&new.disks);

@@ -34,7 +34,7 @@ pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> b
     !os.is_empty()
         && image_name_of(os).is_none()
         && n_disks > 0
-        && template.rules().kind != DiskKind::Record
+        && template.rules().kind != DiskKind::Fake
 }
 
 pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault> {

@@ -101,8 +101,7 @@ pub(crate) struct RequiredSpace(BTreeMap<(DiskTemplate, String), MiB>);
 impl RequiredSpace {
     pub(crate) fn for_disks<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Self {
         let mut space = BTreeMap::new();
-        for disk in
-            disks.into_iter().filter(|disk| disk.template().rules().kind != DiskKind::Record)
+        for disk in disks.into_iter().filter(|disk| disk.template().rules().kind != DiskKind::Fake)
         {
             let volumes = disk.location.logical_volumes();
             let metadata = volumes.get(1).map(|(group, _)| (*group, drbd_metadata_size(disk.size)));

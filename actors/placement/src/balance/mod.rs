@@ -26,12 +26,12 @@ pub struct BalanceOptions {
     pub ignore_soft_errors: bool,
     /// Whether only instances with an offline node are moved.
     pub evacuate_only: bool,
-    /// The minimum gain per move once the score is at or below `gain_min_below`.
+    /// The minimum gain per move once the score is at or below `gain_min_applies_below`.
     pub gain_min: f64,
     /// The score at or below which `gain_min` applies.
-    pub gain_min_below: f64,
+    pub gain_min_applies_below: f64,
     /// Balancing stops when the score is within this distance of the optimum.
-    pub excess_min: f64,
+    pub optimum_tolerance: f64,
     /// The maximum number of moves.
     pub n_moves_max: Option<usize>,
 }
@@ -76,7 +76,7 @@ impl BalanceOptions {
 
     /// The score that a move must beat to be worthwhile.
     pub(crate) fn score_to_beat(&self, score: f64) -> f64 {
-        if score > self.gain_min_below { score } else { score - self.gain_min }
+        if score > self.gain_min_applies_below { score } else { score - self.gain_min }
     }
 }
 
@@ -89,8 +89,8 @@ impl Default for BalanceOptions {
             ignore_soft_errors: false,
             evacuate_only: false,
             gain_min: 1e-2,
-            gain_min_below: 1e-1,
-            excess_min: 1e-9,
+            gain_min_applies_below: 1e-1,
+            optimum_tolerance: 1e-9,
             n_moves_max: None,
         }
     }

@@ -4,7 +4,7 @@ use super::BalanceOptions;
 use super::candidates::{Candidate, MoveSearch};
 use crate::cluster::{Change, Cluster, Layout, Move, Placement};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{Balance, Finalists, Moments, ScoreEstimator, n1_optimum};
+use crate::score::{Balance, Finalists, Moments, ScoreEstimator, unavoidable_n1_score};
 
 /// One move of a balancing solution.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -63,7 +63,7 @@ impl<'a> SteepestDescent<'a> {
             options,
             targets: nodes.iter().copied().filter(|&node| !is_offline(node)).collect(),
             movable: cluster.instances().filter(may_move).collect(),
-            target_score: n1_optimum(cluster, &layout, nodes) + options.excess_min,
+            target_score: unavoidable_n1_score(cluster, &layout, nodes) + options.optimum_tolerance,
             layout,
             n_moves: 0,
         }
@@ -85,8 +85,8 @@ impl<'a> SteepestDescent<'a> {
             return None;
         }
         let (action, change, score) = self.find_best_move()?;
-        let is_worthwhile =
-            self.score > self.options.gain_min_below || self.score - score >= self.options.gain_min;
+        let is_worthwhile = self.score > self.options.gain_min_applies_below
+            || self.score - score >= self.options.gain_min;
         if !is_worthwhile {
             return None;
         }
@@ -118,6 +118,8 @@ impl<'a> SteepestDescent<'a> {
         best
     }
 
+    /// Estimates the score of every move, and keeps the moves that are so close to the best that
+    /// only their exact scores can decide.
     fn collect_finalists(&self) -> Finalists<Candidate> {
         let moments = Moments::new(&self.balance);
         let search = MoveSearch {

@@ -7,7 +7,7 @@ use super::state::PlanState;
 use super::{DEFAULT_COST_WEIGHT, PlanOptions, SearchObserver};
 use crate::cluster::to_f64;
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::n1_optimum;
+use crate::score::unavoidable_n1_score;
 
 /// The number of movable instances from which two plans are built in parallel. With fewer, it is
 /// faster to build them in sequence, because each can then improve on the last.
@@ -61,7 +61,8 @@ impl<'a> PlanSearch<'a> {
     ) -> Self {
         let n_searchers = if movable.len() < PARALLEL_INSTANCES_MIN { 1 } else { 2 };
         let searcher = || Searcher::new(start.clone(), nodes, movable, &options.balance);
-        let optimum = n1_optimum(start.cluster, &start.layout, nodes) + options.balance.excess_min;
+        let optimum = unavoidable_n1_score(start.cluster, &start.layout, nodes)
+            + options.balance.optimum_tolerance;
         let n_visits_max = (VISITS_PER_INSTANCE * movable.len()).min(VISIT_BUDGET)
             + EXTRA_VISITS_PER_INSTANCE * movable.len();
         let cost_weight = options.cost_weight.unwrap_or(DEFAULT_COST_WEIGHT);

@@ -26,6 +26,6 @@ pub(crate) use metrics::{
     DISTINCT_LANES_PER_HALF, LANES_PER_HALF, Lanes, free_disk, free_memory, lane_factors,
 };
 pub use metrics::{METRICS, Metric, N_METRICS};
-pub use optimum::n1_optimum;
+pub use optimum::unavoidable_n1_score;
 pub(crate) use running::RunningScore;
 pub(crate) use statistics::Statistics;

@@ -8,7 +8,7 @@ use crate::index::NodeIdx;
 ///
 /// This is a valid lower bound, but too low by roughly a factor of the number of nodes.
 #[must_use]
-pub fn n1_optimum(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> f64 {
+pub fn unavoidable_n1_score(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> f64 {
     let memories = || nodes.iter().map(|&node| cluster.capacity(node).total_memory_mib);
     let total = memories().fold(0.0, |sum, memory| sum + memory);
     let without_largest = total - memories().fold(f64::NEG_INFINITY, f64::max);

@@ -199,7 +199,7 @@ async fn unimplemented_options_are_rejected() {
 
 // covers: C209
 #[tokio::test(start_paused = true)]
-async fn defaults_from_the_environment() {
+async fn an_unclosed_quote_in_options_from_the_environment_is_rejected() {
     let mut session = Session::new();
     session.env.insert("GNT_INSTANCE_LIST".into(), "-o 'name,colour".into());
     let output = session.run("gnt-instance list").await;

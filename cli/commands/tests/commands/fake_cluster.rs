@@ -83,7 +83,8 @@ impl InjectedFailure {
 #[derive(Default)]
 struct State {
     failure: Option<InjectedFailure>,
-    /// The opcode that selected each job's script, by job ID.
+    /// One opcode per job, by job ID: its `OobCommand` if it has one, otherwise its first opcode.
+    /// [`scripted_updates`] derives the job's updates from it.
     submitted: BTreeMap<u64, OpRequest>,
     /// All opcodes of all jobs.
     opcodes: Vec<OpRequest>,

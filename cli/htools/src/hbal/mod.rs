@@ -16,7 +16,7 @@ use gantry_placement::balance::BalanceOptions;
 use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
 use gantry_placement::numbers::{format_fixed, format_general};
-use gantry_placement::score::{Balance, n1_optimum};
+use gantry_placement::score::{Balance, unavoidable_n1_score};
 use gantry_placement::text::DuplicateNames;
 use serde_json::json;
 
@@ -302,7 +302,7 @@ async fn balance(
     show_nodes(ctx, fields, "Initial cluster", &cluster, &layout, nodes)?;
     let balance = Balance::new(&cluster, &layout, nodes);
     let score = balance.score();
-    let optimum = n1_optimum(&cluster, &layout, nodes);
+    let optimum = unavoidable_n1_score(&cluster, &layout, nodes);
     if args.verbosity.level() > 2 {
         let metrics = format_metrics(&balance);
         print_text(
@@ -312,14 +312,14 @@ async fn balance(
     } else {
         print_line(ctx, &format!("Initial score: {}", format_fixed(score, 8)))?;
     }
-    if score - optimum < options.excess_min {
+    if score - optimum < options.optimum_tolerance {
         ctx.set_document(json!({"initial_score": score, "score": score, "moves": []}));
         let text = format!(
             "Cluster is already well balanced (initial score {},\noptimum score due to N+1 \
              reservations {},\nminimum score {}).\nNothing to do, exiting",
             format_general(score),
             format_general(optimum),
-            format_general(options.excess_min),
+            format_general(options.optimum_tolerance),
         );
         return print_line(ctx, &text);
     }

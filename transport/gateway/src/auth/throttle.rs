@@ -29,22 +29,22 @@ impl<K: Eq + Hash + Clone> Throttle<K> {
         let mut buckets = self.full_at.lock();
         let now = Instant::now();
         if buckets.len() == buckets.capacity() || buckets.len() >= KEYS_MAX {
-            buckets.retain(|_, free_at| *free_at > now);
+            buckets.retain(|_, full_at| *full_at > now);
         }
         let previous = buckets.get(key).copied();
-        let free_at = previous.unwrap_or(now).max(now) + self.interval;
-        let is_allowed = free_at <= now + self.interval * self.burst
+        let full_at = previous.unwrap_or(now).max(now) + self.interval;
+        let is_allowed = full_at <= now + self.interval * self.burst
             && (previous.is_some() || buckets.len() < KEYS_MAX);
         if is_allowed {
-            buckets.insert(key.clone(), free_at);
+            buckets.insert(key.clone(), full_at);
         }
         is_allowed
     }
 
     /// Undoes a [`Throttle::take`].
     pub(crate) fn refund(&self, key: &K) {
-        if let Some(free_at) = self.full_at.lock().get_mut(key) {
-            *free_at -= self.interval;
+        if let Some(full_at) = self.full_at.lock().get_mut(key) {
+            *full_at -= self.interval;
         }
     }
 }

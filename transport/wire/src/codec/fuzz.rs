@@ -39,7 +39,7 @@ impl Message {
 }
 
 #[test]
-fn any_bytes_are_refused_or_a_message_that_comes_back() {
+fn any_bytes_are_rejected_or_round_trip() {
     bolero::check!().for_each(|bytes: &[u8]| {
         let Ok(message) = decode::<Message>(bytes) else { return };
         // Each record takes at least one byte, for its field count.

@@ -42,8 +42,8 @@ impl Fixture {
         })
     }
 
-    fn acquire_free(&mut self, job: u64, at_least: usize, names: &str) -> Vec<String> {
-        self.step(LockEvent::AcquireFree {
+    fn acquire_opportunistic(&mut self, job: u64, at_least: usize, names: &str) -> Vec<String> {
+        self.step(LockEvent::AcquireOpportunistic {
             job: JobId(job),
             attempt: JobAttempt(1),
             at_least,

@@ -13,7 +13,7 @@ fn a_second_request_while_one_is_pending_is_an_error_and_the_first_stays() {
     fixture.acquire(2, "node/a=x");
     let reason = "the job requested locks while its previous request is still pending";
     assert_eq!(fixture.acquire(2, "node/b=x"), [format!("2.1 refused: {reason}")]);
-    assert_eq!(fixture.acquire_free(2, 0, "node/b"), [format!("2.1 refused: {reason}")]);
+    assert_eq!(fixture.acquire_opportunistic(2, 0, "node/b"), [format!("2.1 refused: {reason}")]);
     assert_eq!(fixture.release(1), ["2 has node/a=x"]);
 }
 
@@ -78,7 +78,7 @@ fn an_older_attempt_is_refused() {
     let before = fixture.table.clone();
     let reason = "an outdated attempt requested locks; the job now runs as attempt 2";
     assert_eq!(fixture.acquire_as(1, 1, 0, "node/b=x"), [format!("1.1 refused: {reason}")]);
-    assert_eq!(fixture.acquire_free(1, 0, "node/b"), [format!("1.1 refused: {reason}")]);
+    assert_eq!(fixture.acquire_opportunistic(1, 0, "node/b"), [format!("1.1 refused: {reason}")]);
     assert_eq!(fixture.restore(1, 1, "node/b=x"), [format!("1.1 refused: {reason}")]);
     assert_eq!(fixture.table, before);
     let stale = LockError::StaleAttempt { known: JobAttempt(2) };

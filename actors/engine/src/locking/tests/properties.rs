@@ -20,7 +20,8 @@ struct Universe {
     n_changes_max: usize,
 }
 
-/// Two levels with set and members, and the configuration lock: enough for every kind of conflict.
+/// The configuration lock and two lock levels, each with single locks and the `[lockset]` lock that
+/// covers the whole level. That is enough for every kind of conflict.
 const WIDE: Universe = Universe {
     locks: &[
         "cluster/config",
@@ -80,7 +81,7 @@ fn any_event(universe: Universe) -> impl Strategy<Value = LockEvent> {
         }),
         1 => (job(), any_attempt(), 0..3_usize, vec(any_lock(), 1..4), any_mode()).prop_map(
             |(job, attempt, at_least, names, mode)| {
-                LockEvent::AcquireFree { job, attempt, at_least, names, mode }
+                LockEvent::AcquireOpportunistic { job, attempt, at_least, names, mode }
             }
         ),
         3 => job().prop_map(|job| LockEvent::Release { job }),
@@ -128,8 +129,8 @@ impl TablePair {
     fn check_blockers(&self) {
         for job in (1..=JOBS).map(JobId) {
             let blockers = self.table.blockers(job);
-            let holders = self.reference.holders(job);
-            let possible: BTreeSet<JobId> = &holders | &self.reference.ahead(job);
+            let holders = self.reference.conflicting_holders(job);
+            let possible: BTreeSet<JobId> = &holders | &self.reference.waiters_ahead(job);
             assert_eq!(blockers.is_empty(), !self.table.is_waiting(job));
             assert!(blockers.is_superset(&holders), "all holders that block {job} are reported");
             assert!(blockers.is_subset(&possible), "only jobs that block {job} are reported");
@@ -155,7 +156,9 @@ impl TablePair {
     fn check_no_deadlock(&self) {
         let mut left = self.reference.waiting();
         while !left.is_empty() {
-            let blockers = |job: JobId| &self.reference.holders(job) | &self.reference.ahead(job);
+            let blockers = |job: JobId| {
+                &self.reference.conflicting_holders(job) | &self.reference.waiters_ahead(job)
+            };
             let next = left.iter().copied().find(|job| blockers(*job).is_disjoint(&left));
             let next = next.unwrap_or_else(|| panic!("{left:?} wait for each other"));
             left.remove(&next);
@@ -200,7 +203,7 @@ impl TablePair {
     /// Checks that each request is answered once, and that it is pending until then.
     fn check_answers(&mut self, event: &LockEvent, effects: &[LockEffect]) {
         if let LockEvent::Acquire { job, attempt, .. }
-        | LockEvent::AcquireFree { job, attempt, .. }
+        | LockEvent::AcquireOpportunistic { job, attempt, .. }
         | LockEvent::Restore { job, attempt, .. } = event
         {
             *self.unanswered.entry((*job, *attempt)).or_insert(0) += 1;
@@ -257,7 +260,7 @@ fn check_overtaking(
                 let wants = after.locks_to_acquire(*overtaken);
                 let conflicts =
                     wants.iter().any(|want| locks_conflict((&want.0, want.1), (name, *mode)));
-                if !conflicts || before.holders(*overtaken).contains(job) {
+                if !conflicts || before.conflicting_holders(*overtaken).contains(job) {
                     continue;
                 }
                 let rank = after.rank(*overtaken);
@@ -292,7 +295,7 @@ fn check_atomicity(
         });
         let sender = match event {
             LockEvent::Acquire { job, attempt, .. }
-            | LockEvent::AcquireFree { job, attempt, .. }
+            | LockEvent::AcquireOpportunistic { job, attempt, .. }
             | LockEvent::Restore { job, attempt, .. } => Some((*job, Some(*attempt))),
             LockEvent::Release { job } => Some((*job, None)),
             LockEvent::ChangePriority { .. } => None,
@@ -374,10 +377,11 @@ proptest! {
             let attempt = old.reference.attempt(job);
             let effects = new.step(&LockEvent::Acquire { job, attempt, priority, changes });
             // A job that was blocked only by other waiters may now be granted ahead of them.
-            let granted =
+            let accepted =
                 effects.iter().all(|effect| !matches!(effect, LockEffect::Refused { .. }));
-            prop_assert!(granted, "reordering requests makes none of them invalid: {effects:?}");
-            prop_assert!(old.reference.holders(job).is_empty() || new.table.is_waiting(job));
+            prop_assert!(accepted, "reordering requests makes none of them invalid: {effects:?}");
+            let holders = old.reference.conflicting_holders(job);
+            prop_assert!(holders.is_empty() || new.table.is_waiting(job));
         }
         new.check_exclusion();
         new.check_no_deadlock();

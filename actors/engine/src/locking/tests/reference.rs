@@ -127,7 +127,7 @@ impl Reference {
     }
 
     /// Returns the jobs that hold a lock that conflicts with the job's request.
-    pub(super) fn holders(&self, job: JobId) -> BTreeSet<JobId> {
+    pub(super) fn conflicting_holders(&self, job: JobId) -> BTreeSet<JobId> {
         let wants = self.locks_to_acquire(job);
         let holds = |held: &HeldLocks| {
             wants.iter().any(|want| {
@@ -143,7 +143,7 @@ impl Reference {
         let mut seen = BTreeSet::new();
         let mut next = vec![from];
         while let Some(job) = next.pop() {
-            for holder in self.holders(job) {
+            for holder in self.conflicting_holders(job) {
                 if holder == to {
                     return true;
                 }
@@ -166,7 +166,7 @@ impl Reference {
     }
 
     /// Returns the conflicting waiters that are ahead of the job in the queue.
-    pub(super) fn ahead(&self, job: JobId) -> BTreeSet<JobId> {
+    pub(super) fn waiters_ahead(&self, job: JobId) -> BTreeSet<JobId> {
         let wants = self.locks_to_acquire(job);
         let rank = self.effective_rank(job);
         let blocks = |other: &JobId| {
@@ -189,8 +189,9 @@ impl Reference {
                     out.push(EffectSummary::Refused(job, attempt, kind.into()));
                 }
             }
-            LockEvent::AcquireFree { job, attempt, at_least, names, mode } => {
-                if let Err(kind) = self.acquire_free(job, attempt, at_least, names, mode, &mut out)
+            LockEvent::AcquireOpportunistic { job, attempt, at_least, names, mode } => {
+                if let Err(kind) =
+                    self.acquire_opportunistic(job, attempt, at_least, names, mode, &mut out)
                 {
                     out.push(EffectSummary::Refused(job, attempt, kind.into()));
                 }
@@ -216,7 +217,9 @@ impl Reference {
 
     fn grant_unblocked(&mut self, out: &mut Vec<EffectSummary>) {
         loop {
-            let free = |id: &JobId| self.holders(*id).is_empty() && self.ahead(*id).is_empty();
+            let free = |id: &JobId| {
+                self.conflicting_holders(*id).is_empty() && self.waiters_ahead(*id).is_empty()
+            };
             let free = self.waiting().into_iter().filter(free);
             let Some(id) = free.min_by_key(|id| (self.effective_rank(*id), *id)) else { return };
             let job = self.jobs.get_mut(&id).expect("it waits");
@@ -287,7 +290,7 @@ impl Reference {
         Ok(())
     }
 
-    fn acquire_free(
+    fn acquire_opportunistic(
         &mut self,
         id: JobId,
         attempt: JobAttempt,

@@ -267,22 +267,28 @@ fn an_object_can_be_locked_before_it_exists() {
 
 // covers: L21
 #[test]
-fn acquire_free_takes_the_locks_that_are_free() {
+fn acquire_opportunistic_takes_the_locks_that_are_free() {
     let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=s");
-    assert_eq!(fixture.acquire_free(2, 2, "node/c node/b node/a"), ["2 has node/a=x node/c=x"]);
-    assert_eq!(fixture.acquire_free(3, 0, "node/a node/b"), ["3 has"]);
+    assert_eq!(
+        fixture.acquire_opportunistic(2, 2, "node/c node/b node/a"),
+        ["2 has node/a=x node/c=x"]
+    );
+    assert_eq!(fixture.acquire_opportunistic(3, 0, "node/a node/b"), ["3 has"]);
     assert!(!fixture.table.is_waiting(JobId(3)));
 }
 
 // covers: L21 L19
 #[test]
-fn acquire_free_takes_nothing_if_too_few_are_free() {
+fn acquire_opportunistic_takes_nothing_if_too_few_are_free() {
     let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=x");
     let before = fixture.table.clone();
     let reason = "1 of the locks are free, at least 2 are needed";
-    assert_eq!(fixture.acquire_free(2, 2, "node/a node/b"), [format!("2.1 refused: {reason}")]);
+    assert_eq!(
+        fixture.acquire_opportunistic(2, 2, "node/a node/b"),
+        [format!("2.1 refused: {reason}")]
+    );
     assert_eq!(fixture.table, before);
     let fault = LockError::TooFewFree { n_free: 1, at_least: 2 }.to_fault();
     assert_eq!((fault.code, fault.retryable), (FaultCode::TempInsufficientResources, true));
@@ -290,13 +296,16 @@ fn acquire_free_takes_nothing_if_too_few_are_free() {
 
 // covers: L21
 #[test]
-fn acquire_free_ignores_held_locks_and_enforces_the_order() {
+fn acquire_opportunistic_ignores_held_locks_and_enforces_the_order() {
     let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=x");
     let reason = "1 of the locks are free, at least 2 are needed";
-    assert_eq!(fixture.acquire_free(1, 2, "node/b node/c"), [format!("1.1 refused: {reason}")]);
+    assert_eq!(
+        fixture.acquire_opportunistic(1, 2, "node/b node/c"),
+        [format!("1.1 refused: {reason}")]
+    );
     let order = "lock node/a was requested out of order: the job already holds node/b";
-    assert_eq!(fixture.acquire_free(1, 0, "node/a"), [format!("1.1 refused: {order}")]);
+    assert_eq!(fixture.acquire_opportunistic(1, 0, "node/a"), [format!("1.1 refused: {order}")]);
 }
 
 // covers: L21 L73
@@ -305,7 +314,7 @@ fn a_lock_with_waiters_is_not_free() {
     let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x");
     fixture.acquire_as(9, 1, 19, "node/a=x node/b=x");
-    assert_eq!(fixture.acquire_free(2, 0, "node/b node/c"), ["2 has node/c=x"]);
+    assert_eq!(fixture.acquire_opportunistic(2, 0, "node/b node/c"), ["2 has node/c=x"]);
     assert_eq!(fixture.release(1), ["9 has node/a=x node/b=x"]);
 }
 

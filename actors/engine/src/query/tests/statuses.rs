@@ -92,7 +92,7 @@ fn a_silent_or_disconnected_node_is_down() {
 }
 
 #[test]
-fn a_guest_that_its_node_cannot_read_is_neither_up_nor_down() {
+fn a_guest_whose_state_its_node_cannot_determine_is_neither_up_nor_down() {
     // An earlier report about the guest makes no difference.
     for before in [vec![], vec![guest(1, GuestState::Running)]] {
         let mut fixture = fixture(AdminState::Up);

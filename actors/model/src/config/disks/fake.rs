@@ -6,7 +6,7 @@ pub(crate) const RULES: Rules = Rules {
     features: Features::NONE,
     ganeti_name: "file",
     reach: Reach::Node,
-    kind: DiskKind::Record,
+    kind: DiskKind::Fake,
     pool: |_| "",
     locate: |_| DiskLocation::Fake,
     pool_of: |_| "",

@@ -82,8 +82,8 @@ pub enum Reach {
 /// What a disk is on its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskKind {
-    /// Only a record, which holds no data.
-    Record,
+    /// A disk of the fake backend: only a record, which holds no data.
+    Fake,
     /// A file.
     File,
     /// A block device.
@@ -422,7 +422,7 @@ impl DiskLocation {
 impl std::fmt::Display for DiskLocation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.template().rules().kind {
-            DiskKind::Record => f.write_str("record"),
+            DiskKind::Fake => f.write_str("record"),
             DiskKind::File => write!(f, "file {}", self.pool()),
             DiskKind::BlockDevice if !self.template().is_allocated() => {
                 write!(f, "device {}", self.pool())
@@ -469,7 +469,7 @@ mod tests {
             let location = (rules.locate)(&new);
             assert_eq!(location.template(), template);
             assert!(location.pool().starts_with(pool), "{location:?}");
-            let holds_data = rules.kind != DiskKind::Record;
+            let holds_data = rules.kind != DiskKind::Fake;
             assert_eq!(!location.id().is_empty(), holds_data, "{template}");
         }
     }

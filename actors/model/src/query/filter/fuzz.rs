@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn comes_back(filter: &Filter) {
+fn assert_round_trips(filter: &Filter) {
     assert_eq!(filter.check_limits(), Ok(()));
     let text = serde_json::to_string(filter).expect("encodes");
     assert_eq!(&serde_json::from_str::<Filter>(&text).expect("is read again"), filter);
@@ -11,19 +11,19 @@ fn comes_back(filter: &Filter) {
 }
 
 #[test]
-fn any_json_is_a_filter_that_comes_back_or_refused() {
+fn any_json_is_rejected_or_round_trips() {
     bolero::check!().for_each(|bytes: &[u8]| {
         if let Ok(filter) = serde_json::from_slice::<Filter>(bytes) {
-            comes_back(&filter);
+            assert_round_trips(&filter);
         }
     });
 }
 
 #[test]
-fn any_message_is_a_filter_that_comes_back_or_refused() {
+fn any_message_is_rejected_or_round_trips() {
     bolero::check!().for_each(|bytes: &[u8]| {
         if let Ok(filter) = gantry_wire::decode::<Filter>(bytes) {
-            comes_back(&filter);
+            assert_round_trips(&filter);
         }
     });
 }

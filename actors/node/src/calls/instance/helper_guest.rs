@@ -106,17 +106,17 @@ async fn await_shutdown(
     env: &NodeEnv,
     call: &InstanceRunHelper,
     mut events: Receiver<HvEvent>,
-    answers: Option<&GuestMetadata>,
+    guest_data: Option<&GuestMetadata>,
 ) -> Result<(), Failure> {
     let started_at = Instant::now();
     let spec = &call.spec;
     let mut deadline = env.stops.deadline(spec.instance, DUMP_TIMEOUT);
-    let has_asked = || answers.is_none_or(GuestMetadata::was_asked);
+    let has_fetched = || guest_data.is_none_or(GuestMetadata::was_fetched);
     loop {
         match tokio::time::timeout(POLL_INTERVAL, events.recv()).await {
             Ok(Ok(event)) if (event.instance, event.epoch) == (spec.instance, spec.epoch) => {
                 match event.change {
-                    GuestChange::Shutdown { guest: true, requested: false } if has_asked() => {
+                    GuestChange::Shutdown { guest: true, requested: false } if has_fetched() => {
                         return Ok(());
                     }
                     GuestChange::Shutdown { guest: true, requested: false } => {
@@ -131,7 +131,7 @@ async fn await_shutdown(
         }
         gantry_host::stall::report_progress();
         let startup_timeout =
-            call.script.as_ref().map(|(_, timeout)| *timeout).filter(|_| !has_asked());
+            call.script.as_ref().map(|(_, timeout)| *timeout).filter(|_| !has_fetched());
         if deadline.state() == DeadlineState::Canceled {
             return Err(Canceled.into());
         } else if let Some(timeout) =
@@ -152,10 +152,10 @@ async fn boot(
     image: PathBuf,
 ) -> Result<(), Failure> {
     let spec = with_boot_disk(&call.spec, &image);
-    let mut answers = None;
+    let mut guest_data = None;
     if let Some((script, _)) = &call.script {
         let package = pack(env, &spec, script).await?;
-        answers = Some(Arc::new(GuestMetadata::for_helper(&spec, &script.secret, package)));
+        guest_data = Some(Arc::new(GuestMetadata::for_helper(&spec, &script.secret, package)));
     }
     let disks = attach_all(env, &call.spec).await.map_err(|fault| fault.one_line())?;
     let disks: Vec<_> = [Device::Path(image)].into_iter().chain(disks).collect();
@@ -164,10 +164,10 @@ async fn boot(
     for warning in crate::calls::disk::record_clients(env, &call.spec.disks).await {
         tracing::warn!(instance = %spec.instance, warning, "a helper guest cannot be fenced");
     }
-    if let Some(answers) = &answers {
-        metadata::serve(env, &spec, Arc::clone(answers)).await?;
+    if let Some(guest_data) = &guest_data {
+        metadata::serve(env, &spec, Arc::clone(guest_data)).await?;
     }
-    await_shutdown(env, call, events, answers.as_deref()).await
+    await_shutdown(env, call, events, guest_data.as_deref()).await
 }
 
 /// Returns the last lines of the guest's console, unless the guest was given private or secret

@@ -19,7 +19,7 @@ fn new_pools<'a>(
     let stored = new
         .enabled_disk_templates
         .iter()
-        .filter(|template| template.rules().kind != DiskKind::Record);
+        .filter(|template| template.rules().kind != DiskKind::Fake);
     stored.map(|template| (*template, (template.rules().pool)(new))).filter(|(template, pool)| {
         !old.enabled_disk_templates.contains(template) || *pool != (template.rules().pool)(old)
     })

@@ -115,7 +115,7 @@ fn pool<'a>(op: &InstanceCreate, cluster: &'a Cluster, disk: &'a DiskRequest) ->
 /// records need none.
 fn needed_space<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str, MiB> {
     let mut needed = BTreeMap::new();
-    if op.disk_template.rules().kind == DiskKind::Record || is_adoption(op) {
+    if op.disk_template.rules().kind == DiskKind::Fake || is_adoption(op) {
         return needed;
     }
     for disk in &op.disks {

@@ -66,7 +66,7 @@ fn converted_instance(
     let old = guest::find(state, &op.instance_name)?;
     let defaults = guest::defaults(state, old.primary)?;
     check_enabled(template, defaults.cluster)?;
-    let holds_data = |template: DiskTemplate| template.rules().kind != DiskKind::Record;
+    let holds_data = |template: DiskTemplate| template.rules().kind != DiskKind::Fake;
     if old.disks.is_empty() || template == old.disk_template {
         return Err(wrong_input(format!(
             "instance {} has template {}",
@@ -260,7 +260,7 @@ fn plan_copy(new: &Instance, plan: &mut Plan) {
     plan.steps_before.extend(verify_source_steps(old, old.secondary));
     plan.steps_before
         .extend(activation_steps(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
-    if new.disk_template.rules().kind == DiskKind::Record {
+    if new.disk_template.rules().kind == DiskKind::Fake {
         return;
     }
     for (from, disk) in old.volumes(node).into_iter().zip(new.volumes(node)) {

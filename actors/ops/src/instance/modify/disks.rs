@@ -83,7 +83,7 @@ fn pool<'a>(values: &'a DiskValues, template: DiskTemplate, cluster: &'a Cluster
 }
 
 /// Returns the space that the new disks need in each pool, with the query for the pool's free
-/// space. Disks of kind `Record` need none.
+/// space. Fake disks need none.
 fn required_space<'a>(
     op: &'a InstanceSetParams,
     instance: &Instance,
@@ -91,7 +91,7 @@ fn required_space<'a>(
 ) -> impl Iterator<Item = (&'a str, MiB, TypedQuery<MiB>)> + use<'a> {
     let mut needed = BTreeMap::new();
     let template = new_template(op, instance, cluster);
-    let takes_space = template.rules().kind != DiskKind::Record;
+    let takes_space = template.rules().kind != DiskKind::Fake;
     for change in op.disks.iter().filter(|change| takes_space && change.action == DeviceAction::Add)
     {
         let sum = needed.entry(pool(&change.values, template, cluster)).or_insert(MiB(0));
@@ -130,6 +130,7 @@ pub(super) fn plan_changes(
             plan.new.disks.iter().map(|disk| (disk.name.as_ref(), disk.uuid.0)).collect();
         let list_index = resolve_index("disk", change, &known)?;
         let values = &change.values;
+        // Record that this device changes, whatever the action is.
         plan.touched.push(format!("disk/{list_index}"));
         let (verb, disk) = match change.action {
             DeviceAction::Add => {
@@ -216,7 +217,8 @@ fn attach(
     }
     let index = u32::try_from(list_index).unwrap_or(u32::MAX);
     let mut disk = Disk { instance: old.uuid, index, ..disk.clone() };
-    // Files are not moved: if the node died after the move, the configuration would lose them.
+    // A disk file stays in its old owner's directory. If it were moved and the node then died, the
+    // configuration would point to a path that no longer exists.
     if !disk.template().is_file_based() {
         plan.steps_before.extend(change_disk_owner(old, &mut disk, owner, &old.name));
     }
@@ -331,7 +333,8 @@ fn check_disks(
     {
         return Err(wrong_input(format!("two disks of the instance would have the name {name}")));
     }
-    // The next start would overwrite the data of a disk that was renamed to a firmware name.
+    // A reserved name such as `efivars` makes a disk hold the guest's firmware state. If an
+    // existing disk got such a name, the next start would overwrite its data.
     let is_repurposed = |disk: &&Disk| {
         disk.is_firmware()
             && old.disks.iter().any(|old_disk| {

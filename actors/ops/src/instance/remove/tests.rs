@@ -72,8 +72,8 @@ fn ignore_failures_applies_only_to_node_calls() {
         let plan = fixture.check(&op).expect("not refused");
         let may_fail: Vec<bool> =
             all_steps(&op, &plan).into_iter().map(|step| step.may_fail).collect();
-        let calls = ignore_failures;
-        assert_eq!(may_fail, [false, calls, calls, calls, false]);
+        // The first and the last step change the configuration; the others call the node.
+        assert_eq!(may_fail, [false, ignore_failures, ignore_failures, ignore_failures, false]);
     }
 }
 

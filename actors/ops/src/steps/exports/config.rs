@@ -486,7 +486,7 @@ fn fill_disks(
         dumps.push(old.map(|old| old.file));
     }
     // A cross-cluster move removes the original afterwards, so it must not drop data.
-    let holds_data = op.disk_template.rules().kind != DiskKind::Record;
+    let holds_data = op.disk_template.rules().kind != DiskKind::Fake;
     let loses_data = !exported.is_empty() || (!holds_data && !dumps.is_empty());
     if loses_data && op.mode == CreateMode::RemoteImport {
         return Err(wrong_input(format!(

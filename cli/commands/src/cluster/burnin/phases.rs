@@ -144,7 +144,7 @@ impl Setup {
 
     fn require_data(&self) -> Result<(), SkipReason> {
         self.require_disks()?;
-        require(self.template().rules().kind != DiskKind::Record, SkipReason::FakeDisks)
+        require(self.template().rules().kind != DiskKind::Fake, SkipReason::FakeDisks)
     }
 
     fn is_container(&self) -> bool {

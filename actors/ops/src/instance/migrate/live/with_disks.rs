@@ -25,7 +25,7 @@ use crate::wrong_state;
 /// Whether the instance's disks hold data that only its primary node has.
 pub(super) fn is_needed(instance: &Instance) -> bool {
     let rules = instance.disk_template.rules();
-    rules.reach == Reach::Node && rules.kind != DiskKind::Record
+    rules.reach == Reach::Node && rules.kind != DiskKind::Fake
 }
 
 /// Returns the spec for asking the target node whether it can run the guest. Local disks are left
