@@ -506,7 +506,7 @@ impl FaultInjector {
 
     /// Ends all faults at once. Afterwards all machines work and can reach each other.
     pub(super) async fn end_all_faults(&mut self) {
-        tracing::info!("everything is mended");
+        tracing::info!("all faults are repaired");
         self.cluster.disarm();
         self.pending_power_losses.clear();
         for effect in GUEST_EFFECTS {

@@ -1,7 +1,7 @@
 //! Scripted scenarios for guards that random runs rarely exercise.
 //!
 //! Each scenario passes with its guard and fails without it. `tests/it/cluster/guards.rs` tests
-//! both cases, and `simulate --prove`, which calls them stories, runs them too.
+//! both cases, and `simulate --prove` runs them too.
 
 use std::time::Duration;
 

@@ -140,7 +140,7 @@ fn prove(args: &Args) -> io::Result<bool> {
         if let Some(scenario) = sim::GUARD_SCENARIOS.iter().find(|scenario| scenario.guard == guard)
         {
             if scenario.finds_violation(Some(guard)) {
-                found.insert(guard, format!("in a story: {}", scenario.violation));
+                found.insert(guard, format!("in a scenario: {}", scenario.violation));
             }
         } else if !found.contains_key(&guard) {
             let runs = select_seeds(args).into_iter().map(|seed| (seed, Some(guard))).collect();
