@@ -154,6 +154,10 @@ pub(crate) async fn wait(
     source: &ImageSource,
     timeout: Duration,
 ) -> Result<Option<Progress>, Failure> {
+    let locations = [Some(&source.image), source.checksums.as_ref(), source.signature.as_ref()];
+    if !locations.into_iter().flatten().any(|location| is_download(location)) {
+        return Ok(None);
+    }
     let mut handle = env.downloads.get_or_start(image, || start(env, image, source))?;
     let ended = handle.wait_for(|status| status.result.is_some());
     let is_running = tokio::time::timeout(timeout, ended).await.is_err();
