@@ -42,7 +42,7 @@ impl CrashAt {
 
 /// The text is not a valid [`CrashSpec`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a crash point; give <node call>:<{points}>", points = format_crash_points())]
+#[error("{text:?} is not a crash point; give <node call>:<{}>", format_crash_points())]
 pub struct CrashSpecError {
     pub text: String,
 }

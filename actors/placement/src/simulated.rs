@@ -39,8 +39,8 @@ pub enum SimulationSpecError {
 /// followed by the spindle count and `True` for exclusive storage.
 ///
 /// # Errors
-/// [`SimulationSpecError::FieldCount`] or [`SimulationSpecError::InvalidField`] if a specification is malformed,
-/// and [`SimulationSpecError::TooManyNodes`] if there are too many nodes.
+/// [`SimulationSpecError::FieldCount`] or [`SimulationSpecError::InvalidField`] if a specification
+/// is malformed, and [`SimulationSpecError::TooManyNodes`] if there are too many nodes.
 pub fn simulate_cluster(groups: &[String]) -> Result<Description, SimulationSpecError> {
     let mut description = Description::default();
     for (index, text) in groups.iter().enumerate() {

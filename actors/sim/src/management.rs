@@ -50,7 +50,7 @@ struct Machines {
 enum HelperError {
     #[error("the management does not answer")]
     NoAnswer,
-    #[error("{action} is the test's business")]
+    #[error("{action} is not simulated")]
     Unsupported { action: String },
 }
 

@@ -82,8 +82,8 @@ pub fn parse_single_node_parameters(
     node_overrides(&reject_global_parameters(values)?)
 }
 
-/// Parses changes to the parameters of one node. Unlike [`parse_single_node_parameters`], it keeps the
-/// value `default`, which resets a parameter to the inherited value.
+/// Parses changes to the parameters of one node. Unlike [`parse_single_node_parameters`], it keeps
+/// the value `default`, which resets a parameter to the inherited value.
 ///
 /// # Errors
 /// As for [`parse_single_node_parameters`].

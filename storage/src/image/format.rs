@@ -3,8 +3,8 @@
 use gantry_model::units::MiB;
 
 /// The supported formats, for error messages.
-const ACCEPTED_FORMATS: &str = "a raw disk image (also compressed by gzip, xz or zstd), or a qcow2, vdi, \
-                        vhdx or vmdk image in one file";
+const ACCEPTED_FORMATS: &str = "a raw disk image (also compressed by gzip, xz or zstd), or a \
+                        qcow2, vdi, vhdx or vmdk image in one file";
 
 /// How many bytes are read to detect the format. The last signature is that of btrfs, at 64 KiB.
 pub(super) const HEAD_BYTES: usize = 128 * 1024;

@@ -73,7 +73,8 @@ pub(super) fn with_guest(cluster: Cluster) -> Shell {
     let shell = Shell::new(cluster);
     let image = shell.cluster.write_guest_image();
     shell.run_ok(&format!(
-        "gnt-instance add -n node1 -H kvm -t sharedfile -s 4M {SMALL_INSTANCE_OPTIONS} --image {image} instance1"
+        "gnt-instance add -n node1 -H kvm -t sharedfile -s 4M {SMALL_INSTANCE_OPTIONS} --image \
+         {image} instance1"
     ));
     shell
 }

@@ -7,8 +7,8 @@ use crate::client::Client;
 use crate::error::ClientError;
 
 impl Client {
-    /// Makes table queries and [`Client::query_cluster`] return the configuration as it was before the
-    /// change with this revision. `None` selects the current configuration.
+    /// Makes table queries and [`Client::query_cluster`] return the configuration as it was before
+    /// the change with this revision. `None` selects the current configuration.
     #[must_use]
     pub fn at(mut self, revision: Option<Revision>) -> Self {
         self.at = revision;

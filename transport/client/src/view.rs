@@ -71,7 +71,8 @@ impl Client {
     /// Lists the objects that match a filter, which may use fields that the view does not have.
     ///
     /// # Errors
-    /// As [`Client::query_table`], and [`ClientError::Protocol`] if the reply does not fit the view.
+    /// As [`Client::query_table`], and [`ClientError::Protocol`] if the reply does not fit the
+    /// view.
     pub async fn list_matching<V: View>(&self, filter: Filter) -> Result<Vec<V>, ClientError> {
         let query = QueryTable {
             resource: V::RESOURCE,

@@ -1,8 +1,8 @@
 //! Queries over the cluster state and the observed state, as shown by `gnt-* list`.
 //!
-//! [`ObservedState`] holds what the nodes have reported, and [`execute_query`] computes the requested
-//! columns. To add a column, add one entry to the table of its resource. Column widths, units and
-//! headers on a terminal are left to the CLI.
+//! [`ObservedState`] holds what the nodes have reported, and [`execute_query`] computes the
+//! requested columns. To add a column, add one entry to the table of its resource. Column widths,
+//! units and headers on a terminal are left to the CLI.
 
 mod cluster;
 mod filter;

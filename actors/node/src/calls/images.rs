@@ -75,8 +75,8 @@ pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkS
     }
 }
 
-/// Stores the first copy of an image. Runs `make`, which writes the file [`NEW_FILE`], unless an earlier
-/// attempt has already succeeded.
+/// Stores the first copy of an image. Runs `make`, which writes the file [`NEW_FILE`], unless an
+/// earlier attempt has already succeeded.
 async fn store_first_copy(
     env: &NodeEnv,
     files: ImageFiles,

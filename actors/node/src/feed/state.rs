@@ -128,8 +128,8 @@ pub struct FeedState {
 
 impl FeedState {
     /// Creates a feed that has not reported yet. Its first event has the number `first`: 0 in a new
-    /// run of the daemon, or [`FeedState::next_event_number`] of the previous feed in the same run. An event
-    /// that is still in flight must never share its number with another event.
+    /// run of the daemon, or [`FeedState::next_event_number`] of the previous feed in the same run.
+    /// An event that is still in flight must never share its number with another event.
     #[must_use]
     pub fn new(
         info: NodeInfo,

@@ -45,7 +45,8 @@ impl LogicalUnit for BackupPrepare {
                 .is_some_and(|secret| secret.len() < SECRET_CHARS_MIN);
         if self.offer.names().next().is_some() && is_weak {
             return Err(wrong_input(format!(
-                "offer needs a random {HANDSHAKE_SECRET_KEY} of at least {SECRET_CHARS_MIN} characters"
+                "offer needs a random {HANDSHAKE_SECRET_KEY} of at least {SECRET_CHARS_MIN} \
+                 characters"
             )));
         } else if self.mark && self.preview {
             return Err(wrong_input("mark and preview cannot be used together"));

@@ -87,8 +87,8 @@ impl LogicalUnit for InstanceMultiAlloc {
         let limit = if needs_placement { INSTANCES_TO_PLACE_MAX } else { INSTANCES_MAX };
         if n_instances == 0 || n_instances > limit {
             return Err(wrong_input(format!(
-                "instances: a batch has 1 to {INSTANCES_TO_PLACE_MAX} instances, or up to {INSTANCES_MAX} if \
-                 they name their nodes; this one has {n_instances}"
+                "instances: a batch has 1 to {INSTANCES_TO_PLACE_MAX} instances, or up to \
+                 {INSTANCES_MAX} if they name their nodes; this one has {n_instances}"
             )));
         }
         let mut names = BTreeSet::new();

@@ -207,8 +207,8 @@ pub(crate) fn lane_factors(capacity: &Capacity) -> Lanes {
     units
 }
 
-/// The change that adding an instance causes in each lane, before scaling by [`lane_factors`]. The first
-/// half is for its disks and the second for its guest. Reserved memory is not included.
+/// The change that adding an instance causes in each lane, before scaling by [`lane_factors`]. The
+/// first half is for its disks and the second for its guest. Reserved memory is not included.
 pub(super) fn footprint(demand: &Demand, exclusive_storage: bool) -> Lanes {
     let mut lanes = [0.0; LANES];
     let (disk, spindles) = if exclusive_storage {

@@ -28,7 +28,8 @@ pub(crate) struct Args {
     directory: DirectoryArgs,
     /// Address of the remote API and the web interface, or `none`
     #[arg(
-        long, value_name = "IP:PORT", value_parser = parse_listen_address, env = "GANTRY_GATEWAY_LISTEN",
+        long, value_name = "IP:PORT", value_parser = parse_listen_address,
+        env = "GANTRY_GATEWAY_LISTEN",
         default_value = "[::]:5080"
     )]
     listen: ListenAddress,

@@ -29,7 +29,8 @@ pub(crate) struct Args {
     ///
     /// There is no authentication: anyone who reaches the address sees the names of nodes and
     /// instances. Under systemd, set the variable with `systemctl edit gantry`.
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_socket_address, env = "GANTRY_METRICS")]
+    #[arg(long, value_name = "IP:PORT", env = "GANTRY_METRICS")]
+    #[arg(value_parser = parse_socket_address)]
     metrics: Option<SocketAddr>,
     /// Group whose members have full access from this machine
     #[arg(long, value_name = "GROUP", default_value = "gantry-admin")]

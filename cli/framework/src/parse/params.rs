@@ -77,8 +77,8 @@ pub fn parse_backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, Strin
     Ok(reset.into_iter().map(|(name, _)| (name, DEFAULT.to_owned())).chain(set).collect())
 }
 
-/// Like [`parse_backend_changes`], for hypervisor parameters. The master validates them, because only it
-/// knows the instance's hypervisor.
+/// Like [`parse_backend_changes`], for hypervisor parameters. The master validates them, because
+/// only it knows the instance's hypervisor.
 pub fn parse_hypervisor_changes(
     pairs: &KeyValues,
 ) -> Result<BTreeMap<String, String>, ParamsError> {

@@ -38,8 +38,8 @@ const BECOME_NODE_ADVICE: &str =
     "`gantry cluster init NAME` creates a cluster, `gantry join TOKEN` joins one";
 
 /// Advice for a node that needs new keys. It must keep its state directory, which lists its guests.
-const REJOIN_ADVICE: &str = "join again: `gantry node add --readd NAME` on another node prints a token \
-                      for `gantry join` here";
+const REJOIN_ADVICE: &str = "join again: `gantry node add --readd NAME` on another node prints a \
+                      token for `gantry join` here";
 
 /// Checks that the state directory belongs to a node.
 pub(super) fn check_identity(host: &Host) -> Finding {

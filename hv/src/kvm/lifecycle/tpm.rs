@@ -27,8 +27,8 @@ const SWTPM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Runs a program with its directory as descriptor 4, because its user cannot enter the parents.
 const DIRECTORY_WRAPPER_SCRIPT: &str = r#"exec 4<"$0" "$@""#;
 
-/// Like [`DIRECTORY_WRAPPER_SCRIPT`], but also provides a file as the loop device `state` in the directory.
-/// The device is detached while open, so the kernel frees it however the program exits.
+/// Like [`DIRECTORY_WRAPPER_SCRIPT`], but also provides a file as the loop device `state` in the
+/// directory. The device is detached while open, so the kernel frees it however the program exits.
 const LOOP_WRAPPER_SCRIPT: &str = r#"set -e; PATH=/usr/sbin:/sbin:$PATH
 loop=$(losetup --find --show --direct-io=on -- "$1" 2>&- || losetup --find --show -- "$1")
 exec 3<"$loop"; losetup --detach "$loop"

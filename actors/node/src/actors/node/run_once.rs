@@ -31,8 +31,8 @@ const STATUS_FILE: &str = "status";
 /// A shell script whose arguments are the command, its timeout in seconds, and the file for its
 /// exit status. It syncs that file, because a reboot may follow immediately.
 ///
-/// It first waits up to a minute for [`PROCESS_FILE`]. Otherwise a daemon that exits just then would
-/// leave a running command that the next daemon considers interrupted.
+/// It first waits up to a minute for [`PROCESS_FILE`]. Otherwise a daemon that exits just then
+/// would leave a running command that the next daemon considers interrupted.
 const WRAPPER_SCRIPT: &str = r#"n=0
 until [ -e "${3%/*}/process" ]; do
   [ $((n += 1)) -le 1200 ] && kill -0 "$GANTRY_PID" || exit

@@ -124,7 +124,8 @@ proptest! {
         let failures = filler.attempt(&filled, &wanted, capacity_checks).failures;
         filler.cluster.remove_last_instance();
         let found = SizeSearch::new(&mut filler, &filled).find_next_size(&wanted, failures);
-        let expected = search_linearly(&mut SizeSearch::new(&mut filler, &filled), &wanted, failures);
+        let mut search = SizeSearch::new(&mut filler, &filled);
+        let expected = search_linearly(&mut search, &wanted, failures);
         prop_assert_eq!(found, expected);
     }
 }
