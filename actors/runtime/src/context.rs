@@ -50,6 +50,8 @@ pub struct Context<A: Actor> {
     pub(crate) tasks: Option<FuturesUnordered<Task<A>>>,
     pub(crate) holds: VecDeque<Task<A>>,
     pub(crate) stop: bool,
+    /// While set, the actor starts no message, but its continuations and timers still run.
+    pub(crate) is_mailbox_paused: bool,
 }
 
 impl<A: Actor> Context<A> {
@@ -63,6 +65,7 @@ impl<A: Actor> Context<A> {
             tasks: None,
             holds: VecDeque::new(),
             stop: false,
+            is_mailbox_paused: false,
         }
     }
 
@@ -212,6 +215,7 @@ impl<A: Actor> Context<A> {
         self.tasks = None;
         self.holds = VecDeque::new();
         self.stop = false;
+        self.is_mailbox_paused = false;
         self.reset_delivery();
     }
 }

@@ -15,13 +15,15 @@
 //! - A panic is caught, published as a [`SystemEvent`] and reported to the askers. The actor is
 //!   restarted according to its [`Supervision`]; refs and queued messages survive.
 //!
-//! The runtime is built on actix, but no actix type appears in its interface. It opens no sockets
-//! (the caller attaches a `Link`), and takes time and randomness only from the platform.
+//! The runtime is built on actix, whose types appear only in the [bridge](#plain-actix) to plain
+//! actix actors. It opens no sockets (the caller attaches a `Link`), and takes time and randomness
+//! only from the platform.
 //!
 
 #![doc = include_str!("guide.md")]
 #![warn(missing_docs)]
 
+mod actix_bridge;
 mod actor;
 mod bulk;
 mod cell;
@@ -39,6 +41,7 @@ mod segments;
 mod supervision;
 mod system;
 
+pub use actix_bridge::{ActixAddress, Checked, IN_FLIGHT_MAX, Publication};
 pub use actor::{Actor, Handler};
 pub use bulk::{Bulk, BulkKind};
 pub use context::{Context, TASKS_MAX, TimerHandle};

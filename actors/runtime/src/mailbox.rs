@@ -189,7 +189,7 @@ pub(crate) enum WaitState {
     Awake,
     /// Messages and signals.
     ForMessages,
-    /// Only signals: the actor is in a hold, at its task limit, or down.
+    /// Only signals: the actor is in a hold, at its task limit, paused, or down.
     ForSignals,
 }
 

@@ -234,6 +234,11 @@ impl<M: Message> ActorRef<M> {
         }
     }
 
+    /// Whether the ref is bound to one actor instead of a path.
+    pub(crate) fn is_pinned(&self) -> bool {
+        matches!(self.target, Target::Pinned(_))
+    }
+
     /// Returns the deadline for a timeout that starts now.
     fn deadline(&self, timeout: Duration) -> Instant {
         let clock = match &self.target {

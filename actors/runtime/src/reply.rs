@@ -142,6 +142,18 @@ impl<R: Send + 'static> Reply<R> {
         }
     }
 
+    /// Ends the ask with `error`, for a handler that passes messages on and knows their outcome.
+    pub(crate) fn fail(mut self, error: AskError) {
+        match self.take() {
+            ReplyTarget::Sink => {}
+            ReplyTarget::Local(slot) => {
+                slot.stage.store(ENDED, Ordering::Release);
+                slot.resolve(Err(error));
+            }
+            ReplyTarget::Remote(target) => target.send(Err(error)),
+        }
+    }
+
     /// Whether the asker is still waiting for the answer.
     #[must_use]
     pub fn is_wanted(&self) -> bool {

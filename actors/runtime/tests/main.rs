@@ -1,5 +1,6 @@
 //! Tests of the runtime's guarantees. They use simulated nodes unless real threads matter.
 
+mod actix_bridge;
 mod asks;
 mod fixture;
 mod futures;

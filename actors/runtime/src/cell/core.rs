@@ -210,7 +210,7 @@ impl<A: Actor> Core<A> {
         if let Some(next) = self.poll_hold(cx) {
             return next;
         }
-        let accepts_messages = self.context.has_task_capacity();
+        let accepts_messages = !self.context.is_mailbox_paused && self.context.has_task_capacity();
         if accepts_messages && *turns_left > 0 {
             match self.fetch_batch(cx) {
                 FetchOutcome::Entries => {

@@ -1,4 +1,4 @@
-//! The actix actor that wraps a [`Core`]. No other file uses actix actors.
+//! The actix actor that wraps a [`Core`].
 //!
 //! actix provides the task, its life cycle and the arbiter that it runs on. Messages do not go
 //! through the actix mailbox (see `mailbox.rs`). The core is polled as a future of the actix actor,

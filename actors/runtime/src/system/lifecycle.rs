@@ -132,7 +132,17 @@ impl System {
         options: SpawnOptions,
         factory: impl Fn() -> A + Send + 'static,
     ) -> Result<LocalRef<A>, SpawnError> {
-        let protocol = self.protocol_of::<A>();
+        self.spawn_with_protocol(path, options, self.protocol_of::<A>(), factory)
+    }
+
+    /// Like [`System::spawn`], for an actor whose protocol does not follow from its type.
+    pub(crate) fn spawn_with_protocol<A: Actor>(
+        &self,
+        path: ActorPath,
+        options: SpawnOptions,
+        protocol: Arc<Protocol<A>>,
+        factory: impl Fn() -> A + Send + 'static,
+    ) -> Result<LocalRef<A>, SpawnError> {
         let executor = self.executor(options.thread);
         let mailbox = {
             let mut directory = self.inner.write_directory();
