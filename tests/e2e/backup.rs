@@ -39,7 +39,7 @@ pub(crate) fn read_disk(cluster: &Cluster, instance: &str) -> Vec<u8> {
 }
 
 /// Adds `web1.t`, and returns the content of its disk.
-fn add_instance(cluster: &Cluster, options: &str) -> Vec<u8> {
+pub(crate) fn add_instance(cluster: &Cluster, options: &str) -> Vec<u8> {
     run(cluster, &format!("{ADD} {options}")).success();
     let disk =
         std::fs::File::options().write(true).open(disk_path(cluster, "web1.t")).expect("opens");

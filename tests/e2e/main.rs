@@ -12,6 +12,7 @@ mod completion;
 mod configuration;
 mod console;
 mod crash_points;
+mod cross_cluster;
 mod daily;
 mod defaults;
 mod demo;

@@ -141,7 +141,7 @@ fn read_endpoint(state_dir: &Path) -> Result<String, ClientError> {
     Ok(line.to_owned())
 }
 
-async fn resolve(text: &str) -> Result<Vec<SocketAddr>, ClientError> {
+pub(crate) async fn resolve(text: &str) -> Result<Vec<SocketAddr>, ClientError> {
     if let Ok(addr) = text.parse() {
         return Ok(vec![addr]);
     }

@@ -7,7 +7,7 @@
 //! are retried, with which request id, and for how long.
 //!
 //! Messages that are not idempotent are never retried; that decision is left to the caller. This
-//! crate does not depend on the actor runtime, and neither interprets opcodes nor formats output.
+//! crate does not depend on the actor runtime, and neither prints nor prompts.
 //!
 
 #![warn(missing_docs)]
@@ -19,6 +19,7 @@
 
 mod certificates;
 mod client;
+pub mod cross_cluster;
 mod endpoint;
 mod error;
 mod guest;
