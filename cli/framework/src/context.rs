@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_client::cross_cluster::JobOptions;
 use gantry_client::{Client, ClientError};
 use gantry_model::ids::Revision;
 use gantry_model::messages::USER_SOURCE;
@@ -58,23 +59,32 @@ impl Connect for StateDirConnector {
     }
 }
 
-/// The connection settings of a second cluster. While [`Context::swap_cluster`] is in effect, it
-/// holds those of the first cluster instead.
-pub struct OtherCluster {
-    state_dir: Option<PathBuf>,
-    endpoint: Option<String>,
-    client: Option<Client>,
+/// Opens connections for a command without borrowing its [`Context`], also to other clusters.
+pub struct Connector {
+    connect: Arc<dyn Connect>,
+    notice: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
-impl OtherCluster {
-    pub fn new(state_dir: PathBuf, endpoint: Option<String>) -> Self {
-        Self { state_dir: Some(state_dir), endpoint, client: None }
-    }
-
-    pub async fn close(self) {
-        if let Some(client) = self.client {
-            client.close(CLIENT_CLOSE_TIMEOUT).await;
-        }
+impl Connector {
+    /// Like [`Connect::connect`]. The client tells the user when it has to wait for a master.
+    ///
+    /// # Errors
+    /// A [`ClientError`] if no daemon can be reached.
+    pub async fn connect(
+        &self,
+        state_dir: PathBuf,
+        endpoint: Option<String>,
+    ) -> Result<Client, ClientError> {
+        let client = self.connect.connect(state_dir, endpoint).await?;
+        let notice = Arc::clone(&self.notice);
+        Ok(client.with_delay_callback(Arc::new(move |reason, left| {
+            let left_s = left.as_secs();
+            notice(&format!(
+                "No master is reachable: {reason}. Guests keep running. Waiting up to {left_s} s.\n\
+                 `gantry local list` shows the guests of this node. If the other nodes are lost \
+                 for good, see `gantry state recover --help`."
+            ));
+        })))
     }
 }
 
@@ -141,16 +151,8 @@ impl<'a> Context<'a> {
             return Ok(client.clone());
         }
         let endpoint = self.globals.endpoint.clone();
-        let client = self.connect.connect(self.state_dir(), endpoint).await?;
-        let notice = Arc::clone(&self.io.notice);
-        let client = client.with_delay_callback(Arc::new(move |reason, left| {
-            let left_s = left.as_secs();
-            notice(&format!(
-                "No master is reachable: {reason}. Guests keep running. Waiting up to {left_s} s.\n\
-                 `gantry local list` shows the guests of this node. If the other nodes are lost \
-                 for good, see `gantry state recover --help`."
-            ));
-        }));
+        let connector = self.connector();
+        let client = connector.connect(self.state_dir(), endpoint).await?;
         let daemon = client.describe();
         let trace = client.trace();
         tracing::debug!(%trace, %daemon, noun = self.noun, verb = self.verb, "connected");
@@ -162,22 +164,10 @@ impl<'a> Context<'a> {
         self.client = None;
     }
 
-    /// Directs all requests to the `other` cluster. A second call switches back.
-    pub fn swap_cluster(&mut self, other: &mut OtherCluster) {
-        std::mem::swap(&mut self.globals.state_dir, &mut other.state_dir);
-        std::mem::swap(&mut self.globals.endpoint, &mut other.endpoint);
-        std::mem::swap(&mut self.client, &mut other.client);
-    }
-
-    /// Returns a client for the `other` cluster without switching to it.
-    ///
-    /// # Errors
-    /// As for [`Self::client`].
-    pub async fn client_for(&mut self, other: &mut OtherCluster) -> Result<Client, CommandError> {
-        self.swap_cluster(other);
-        let client = self.client().await;
-        self.swap_cluster(other);
-        client
+    /// Returns a connector for further connections, which the caller has to close.
+    #[must_use]
+    pub fn connector(&self) -> Connector {
+        Connector { connect: Arc::clone(&self.connect), notice: Arc::clone(&self.io.notice) }
     }
 
     /// Makes all further queries show the configuration as it was before change `revision`.
@@ -227,6 +217,12 @@ impl<'a> Context<'a> {
             reason.push(Reason { source: USER_SOURCE.into(), text, at_ns });
         }
         reason
+    }
+
+    /// The settings for the jobs that the client library submits for this command.
+    #[must_use]
+    pub fn job_options(&self) -> JobOptions {
+        JobOptions { reason: self.reason(), debug_level: self.globals.debug.into() }
     }
 
     /// Builds an opcode request with the given options and the reason trail.

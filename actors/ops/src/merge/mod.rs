@@ -1,8 +1,8 @@
 //! Plans the merge of another cluster into this one, without any I/O.
 //!
 //! Anything that could stop the merge later must be reported as a conflict here, because the other
-//! cluster is shut down for good after the dry run. The merge command itself stops the guests and
-//! moves the nodes.
+//! cluster is shut down for good after the dry run. The client stops the guests and moves the
+//! nodes.
 
 mod objects;
 mod settings;

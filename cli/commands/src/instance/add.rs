@@ -433,9 +433,7 @@ impl NewInstanceArgs {
     }
 }
 
-pub(crate) async fn query_default_template(
-    ctx: &mut Context<'_>,
-) -> Result<DiskTemplate, CommandError> {
+async fn query_default_template(ctx: &mut Context<'_>) -> Result<DiskTemplate, CommandError> {
     let info = ctx.client().await?.query_cluster().await?;
     info.cluster.enabled_disk_templates.first().copied().ok_or_else(|| {
         CommandError::argument("the cluster has no disk template enabled: give --disk-template")

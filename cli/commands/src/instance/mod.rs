@@ -35,7 +35,7 @@ mod snapshot;
 mod startup;
 mod tags;
 
-pub(crate) use add::{NewInstanceArgs, query_default_template};
+pub(crate) use add::NewInstanceArgs;
 pub(crate) use console::connect;
 pub(crate) use console_io::ConsoleHandle;
 use gantry_framework::context::Context;

@@ -7,6 +7,7 @@
 pub mod text;
 
 use gantry_client::ClientError;
+use gantry_client::cross_cluster::JobError;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::messages::SubmitJobs;
@@ -182,6 +183,12 @@ impl CommandError {
         self
     }
 
+    /// Removes the hints, for example because they refer to another cluster.
+    #[must_use]
+    pub fn without_hints(self) -> Self {
+        Self { hints: Vec::new(), ..self }
+    }
+
     /// The underlying [`Fault`], if there is one.
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
@@ -246,6 +253,22 @@ impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> Self {
         let (kind, hints) = classify_client_error(&error);
         Self { kind, error: Box::new(Failure::Client(error)), hints }
+    }
+}
+
+impl From<JobError> for CommandError {
+    fn from(error: JobError) -> Self {
+        match error {
+            JobError::Request(error) => error.into(),
+            JobError::Rejected(fault) => fault.into(),
+            JobError::Failed { job, fault } => Self::job(job, fault),
+            JobError::Canceled { job, left } => {
+                Self::new(CommandErrorKind::Failed, Failure::JobCanceled { job, left })
+            }
+            JobError::Inconsistent(text) => {
+                Self::new(CommandErrorKind::Internal, Failure::Bug(text))
+            }
+        }
     }
 }
 
