@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::actor::Actor;
 use crate::delivery::{Delivery, Headers, TELL_DEADLINE, instant_after};
+use crate::flight::TaskGuard;
 use crate::mailbox::Mailbox;
 use crate::names::NameId;
 use crate::platform::{BlockingClass, BlockingError};
@@ -36,6 +37,17 @@ pub(crate) struct ReadyContinuation<A: Actor> {
 }
 
 type Task<A> = LocalBoxFuture<'static, Option<ReadyContinuation<A>>>;
+
+/// Boxes a task that stays in the flight recorder until it completes or is dropped.
+fn box_tracked_task<A: Actor>(
+    step: impl Future<Output = ReadyContinuation<A>> + 'static,
+    guard: TaskGuard,
+) -> Task<A> {
+    Box::pin(step.map(move |ready| {
+        drop(guard);
+        Some(ready)
+    }))
+}
 
 /// An actor's handle to the runtime. If the actor panics, all futures and timers that it started
 /// through the context are dropped.
@@ -101,8 +113,9 @@ impl<A: Actor> Context<A> {
         F: Future + 'static,
         T: FnOnce(&mut A, F::Output, &mut Self) + 'static,
     {
+        let guard = self.mailbox.metadata.flight.track_task(false);
         let step = self.make_task(NameId::THEN, future, then);
-        self.add_task(Box::pin(step.map(Some)));
+        self.add_task(box_tracked_task(step, guard));
     }
 
     /// Like [`Context::spawn_then`], but no other message, continuation or timer of this actor runs
@@ -112,8 +125,9 @@ impl<A: Actor> Context<A> {
         F: Future + 'static,
         T: FnOnce(&mut A, F::Output, &mut Self) + 'static,
     {
+        let guard = self.mailbox.metadata.flight.track_task(true);
         let step = self.make_task(NameId::HOLD, future, then);
-        self.holds.push_back(Box::pin(step.map(Some)));
+        self.holds.push_back(box_tracked_task(step, guard));
     }
 
     /// Calls `then` after `wait`, unless the returned handle is dropped first.

@@ -3,14 +3,15 @@
 //! Only the actor's thread writes records, but any thread can read them. Writes are single-word
 //! stores without a lock, so a reader discards the records that were overwritten while it read.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::names::NameId;
+use crate::task_table::{TaskEntry, TaskGroup, TaskTable, group_tasks};
 
 /// Number of records kept per actor, enough to see what led to a panic or a stall. With fewer, the
 /// last burst would push out the cause; each one costs 16 bytes in every actor that has ever run.
@@ -51,10 +52,37 @@ pub struct Stall {
     pub is_over: bool,
 }
 
-/// The stalls that the watchdog has reported for an actor.
-struct StallHistory {
-    count: u32,
-    last: Stall,
+/// A panic of an actor, or a failure that one of its children has escalated.
+///
+/// The panic message is not kept, because it may quote the data that the actor was working on. It
+/// is in the log and in [`crate::SystemEvent::Failed`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// Name of the turn, as in [`FlightRecord::name`], or `factory` or `child`.
+    pub during: &'static str,
+    /// When the actor failed.
+    pub at: Instant,
+}
+
+/// What is recorded only for actors that have stalled, failed or started a future.
+#[derive(Default)]
+struct Details {
+    n_stalls: u32,
+    last_stall: Option<Stall>,
+    last_failure: Option<Failure>,
+    tasks: TaskTable,
+}
+
+/// Lists a future in its actor's flight recorder until this is dropped.
+pub(crate) struct TaskGuard {
+    details: Arc<Mutex<Details>>,
+    slot: usize,
+}
+
+impl Drop for TaskGuard {
+    fn drop(&mut self) {
+        self.details.lock().tasks.remove(self.slot);
+    }
 }
 
 /// The first word has the name and start time, the second the duration in nanoseconds.
@@ -68,8 +96,8 @@ pub(crate) struct FlightRecorder {
     first: Record,
     handled: AtomicU64,
     restarts: AtomicU32,
-    /// Allocated at the first stall, because few actors ever stall. Written by the watchdog.
-    stalls: OnceLock<Box<Mutex<StallHistory>>>,
+    /// Allocated on first use, to keep idle actors small. No actor code runs under the lock.
+    details: OnceLock<Arc<Mutex<Details>>>,
     /// Name and start time of the running turn, or zero if there is none.
     busy: AtomicU64,
     slowest: [AtomicU64; SLOWEST_KEPT],
@@ -93,7 +121,7 @@ impl FlightRecorder {
             first: Record::default(),
             handled: AtomicU64::new(0),
             restarts: AtomicU32::new(0),
-            stalls: OnceLock::new(),
+            details: OnceLock::new(),
             busy: AtomicU64::new(0),
             slowest: [const { AtomicU64::new(0) }; SLOWEST_KEPT],
         }
@@ -153,20 +181,48 @@ impl FlightRecorder {
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
 
+    fn details(&self) -> &Arc<Mutex<Details>> {
+        self.details.get_or_init(Arc::default)
+    }
+
+    pub(crate) fn record_failure(&self, failure: Failure) {
+        self.details().lock().last_failure = Some(failure);
+    }
+
+    pub(crate) fn last_failure(&self) -> Option<Failure> {
+        self.details.get()?.lock().last_failure
+    }
+
+    /// Records a future that the running turn starts. This reads no clock: the future counts from
+    /// the start of the turn.
+    pub(crate) fn track_task(&self, is_hold: bool) -> TaskGuard {
+        let turn = self.busy.load(Ordering::Relaxed);
+        let started_by = NameId::from_bits(turn >> NAME_SHIFT);
+        let entry = TaskEntry { started_by, at_us: turn & TIME_MASK, is_hold };
+        let details = Arc::clone(self.details());
+        let slot = details.lock().tasks.insert(entry);
+        TaskGuard { details, slot }
+    }
+
+    /// Returns the pending futures, oldest first.
+    pub(crate) fn tasks(&self, now: Instant) -> Vec<TaskGroup> {
+        let Some(details) = self.details.get() else { return Vec::new() };
+        let entries = details.lock().tasks.entries();
+        group_tasks(entries, self.timestamp_us(now))
+    }
+
     /// Records a report of the watchdog. `is_new` is false if the same turn was reported before.
     pub(crate) fn record_stall(&self, stall: Stall, is_new: bool) {
-        let first = || Box::new(Mutex::new(StallHistory { count: 0, last: stall }));
-        let stalls = self.stalls.get_or_init(first);
-        let mut stalls = stalls.lock();
-        stalls.count += u32::from(is_new);
-        stalls.last = stall;
+        let mut details = self.details().lock();
+        details.n_stalls += u32::from(is_new);
+        details.last_stall = Some(stall);
     }
 
     /// Returns the number of stalled turns and the most recent one.
     pub(crate) fn stalls(&self) -> (u32, Option<Stall>) {
-        let Some(stalls) = self.stalls.get() else { return (0, None) };
-        let stalls = stalls.lock();
-        (stalls.count, Some(stalls.last))
+        let Some(details) = self.details.get() else { return (0, None) };
+        let details = details.lock();
+        (details.n_stalls, details.last_stall)
     }
 
     pub(crate) fn n_handled(&self) -> u64 {
@@ -197,15 +253,26 @@ impl FlightRecorder {
             .collect()
     }
 
+    /// Returns the time since the start of the last finished turn, or `None` if there is none.
+    pub(crate) fn time_since_last_turn(&self, now: Instant) -> Option<Duration> {
+        let number = self.n_handled().checked_sub(1)?;
+        let at_us = self.record(number)[0].load(Ordering::Relaxed) & TIME_MASK;
+        Some(Duration::from_micros(self.timestamp_us(now).saturating_sub(at_us)))
+    }
+
+    fn record(&self, number: u64) -> &Record {
+        match (number, self.ring.get()) {
+            (1.., Some(ring)) => &ring[number as usize % FLIGHT_RECORDS],
+            (0, _) | (_, None) => &self.first,
+        }
+    }
+
     /// Returns the most recent records, oldest first.
     pub(crate) fn records(&self) -> Vec<FlightRecord> {
         let end = self.n_handled();
         let first = end.saturating_sub(FLIGHT_RECORDS as u64);
         let read = |number: u64| {
-            let record = match (number, self.ring.get()) {
-                (1.., Some(ring)) => &ring[number as usize % FLIGHT_RECORDS],
-                (0, _) | (_, None) => &self.first,
-            };
+            let record = self.record(number);
             let (name, at_us) = unpack(record[0].load(Ordering::Relaxed));
             let took = Duration::from_nanos(record[1].load(Ordering::Relaxed));
             (number, FlightRecord { name, at: Duration::from_micros(at_us), took })

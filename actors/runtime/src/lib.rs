@@ -40,13 +40,14 @@ mod reply;
 mod segments;
 mod supervision;
 mod system;
+mod task_table;
 
 pub use actix_bridge::{ActixAddress, Checked, IN_FLIGHT_MAX, Publication};
 pub use actor::{Actor, Handler};
 pub use bulk::{Bulk, BulkKind};
 pub use context::{Context, TASKS_MAX, TimerHandle};
 pub use delivery::{ASK_TIMEOUT, AskOptions, Deadline, Delivery, Sender, TELL_DEADLINE};
-pub use flight::{FLIGHT_RECORDS, FlightRecord, SLOWEST_KEPT, Stall};
+pub use flight::{FLIGHT_RECORDS, Failure, FlightRecord, SLOWEST_KEPT, Stall};
 pub use mailbox::{MAILBOX_BYTES, MAILBOX_MESSAGES, MailboxLimits};
 pub use platform::{
     BlockingClass, BlockingError, Clock, Platform, PlatformError, RealConfig, STUCK_AFTER, SimNode,
@@ -64,3 +65,4 @@ pub use system::{
     NodeCertainty, Router, SpawnError, SpawnOptions, System, SystemConfig, SystemEvent, Thread,
     WATCH_EVENTS_KEPT, WATCHES_MAX, WATCHES_PER_NODE_MAX,
 };
+pub use task_table::TaskGroup;

@@ -39,6 +39,11 @@ impl NameId {
         Self((bits & 0xffff) as u16)
     }
 
+    /// Whether this is the wire name of a message, and not one of the predefined names.
+    pub(crate) fn is_message(self) -> bool {
+        usize::from(self.0) >= PREDEFINED.len()
+    }
+
     pub(crate) fn as_str(self) -> &'static str {
         let table = TABLE.lock();
         let fixed = PREDEFINED.get(usize::from(self.0)).copied();

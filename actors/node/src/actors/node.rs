@@ -423,6 +423,9 @@ mod tests {
             last_stall: Some(stall),
             is_down: false,
             busy: None,
+            last_failure: None,
+            tasks: Vec::new(),
+            since_last_turn: None,
             slowest: Vec::new(),
         };
         let later = Duration::from_secs(40);

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use gantry_wire::{ActorPath, NodeId};
 
-use crate::flight::{FlightRecord, Stall};
+use crate::flight::{Failure, FlightRecord, Stall};
 use crate::system::Thread;
+use crate::task_table::TaskGroup;
 
 /// Number of events buffered for a lagging subscriber, enough for any subscriber in normal
 /// operation. A lower value would lose the cause of a cascade of panics; a higher one costs memory.
@@ -120,6 +121,8 @@ pub struct ActorInfo {
     pub handled: u64,
     /// Number of restarts after failures.
     pub restarts: u32,
+    /// The most recent failure.
+    pub last_failure: Option<Failure>,
     /// Number of turns that blocked their thread for longer than [`crate::STUCK_AFTER`].
     pub stalls: u32,
     /// The most recent stall.
@@ -128,6 +131,10 @@ pub struct ActorInfo {
     pub is_down: bool,
     /// The name of the running turn, and how long it has been running.
     pub busy: Option<(&'static str, Duration)>,
+    /// The pending futures, oldest first.
+    pub tasks: Vec<TaskGroup>,
+    /// The time since the start of the last finished turn.
+    pub since_last_turn: Option<Duration>,
     /// The slowest turns by name, slowest first.
     pub slowest: Vec<(&'static str, Duration)>,
 }

@@ -15,7 +15,7 @@ use super::{ActorEvent, AnyActor, Directory, Inner, SpawnOptions, System, System
 use crate::actor::Actor;
 use crate::cell::{self, Core, LifecyclePolicy};
 use crate::delivery::Deadline;
-use crate::flight::Stall;
+use crate::flight::{Failure, Stall};
 use crate::mailbox::{ActorMetadata, Mailbox};
 use crate::platform::{Executor, StallListener, StallPhase, StallReport};
 use crate::protocol::Protocol;
@@ -297,6 +297,7 @@ impl System {
         text: &str,
     ) {
         tracing::error!(path = metadata.path.as_str(), during, text, "an actor failed");
+        metadata.flight.record_failure(Failure { during, at: self.inner.platform.clock().now() });
         let path = metadata.path.clone();
         self.publish(SystemEvent::Failed { path, during, text: text.to_owned() });
     }

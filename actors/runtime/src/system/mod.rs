@@ -222,10 +222,13 @@ fn actor_info(actor: &dyn AnyActor, now: Instant) -> ActorInfo {
         mailbox_bytes,
         handled: metadata.flight.n_handled(),
         restarts: metadata.flight.n_restarts(),
+        last_failure: metadata.flight.last_failure(),
         stalls,
         last_stall,
         is_down: metadata.is_down(),
         busy: metadata.flight.running_turn(now),
+        tasks: metadata.flight.tasks(now),
+        since_last_turn: metadata.flight.time_since_last_turn(now),
         slowest: metadata.flight.slowest_turns(),
     }
 }
