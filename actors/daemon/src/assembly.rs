@@ -24,6 +24,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 use crate::error::DaemonError;
+use crate::inspector::spawn_inspector;
 use crate::log_parts::LogParts;
 use crate::raft_transport;
 use crate::raft_transport::LinkRaftTransport;
@@ -123,7 +124,7 @@ impl Assembly {
             drop(system.spawn_task(task));
         }
         system.set_router(router.clone());
-        let node_agent = match start_actors(&system, store.as_ref(), node_config, journal).await {
+        let node_agent = match start_actors(&system, &router, node_config, journal).await {
             Ok(node_side) => node_side,
             Err(error) => {
                 // Actors and tasks keep the log open, and the next attempt must reopen it.
@@ -247,12 +248,13 @@ impl Assembly {
 
 async fn start_actors(
     system: &System,
-    store: Option<&Store>,
+    router: &Arc<ClusterRouter>,
     config: NodeConfig,
     journal: Journal,
 ) -> Result<NodeAgent, DaemonError> {
-    if let Some(store) = store {
-        raft_transport::spawn_receiver(system, store)?;
+    spawn_inspector(system, Arc::clone(router), config.name.clone())?;
+    if let Some(store) = router.store() {
+        raft_transport::spawn_receiver(system, &store)?;
     }
     let started = NodeAgent::start(system, config, journal).await;
     started.map_err(DaemonError::context("start the actors of the node"))

@@ -12,6 +12,7 @@ mod error;
 mod failpoints;
 pub mod host_shutdown;
 mod init;
+mod inspector;
 mod join;
 pub mod local_access;
 mod log_monitor;

@@ -59,6 +59,16 @@ impl ClusterRouter {
         let _already_set = self.link.set(Arc::downgrade(link));
     }
 
+    /// The Raft store; `None` unless this node is a Raft member.
+    pub(crate) fn store(&self) -> Option<Store> {
+        self.store.clone()
+    }
+
+    /// The current master; `None` if it is unknown.
+    pub(crate) fn master(&self) -> Option<NodeUuid> {
+        *self.master.read()
+    }
+
     /// Explains to the user why no master is available.
     fn no_master_reason(&self) -> String {
         let Some(store) = &self.store else { return "no connection to the master".to_owned() };

@@ -160,6 +160,7 @@ impl GantryCommand {
     /// Whether the command handles Ctrl-C itself and then exits with its partial result.
     pub(crate) fn handles_interrupt(&self) -> bool {
         matches!(self, Self::Placement(command) if command.handles_interrupt())
+            || matches!(self, Self::Debug(command) if command.handles_interrupt())
     }
 
     /// Whether the command goes into the command log. Services and shell completion do not.

@@ -43,5 +43,5 @@ pub use gantry_framework::context::{
 pub use gantry_framework::exit_code::ExitCode;
 pub use gantry_framework::io::Io;
 pub use gantry_framework::program::{GANTRY, LINKS, Program};
-pub use gantry_framework::terminal::{RealTerminal, Terminal};
+pub use gantry_framework::terminal::{RealTerminal, ScreenSize, Terminal};
 pub use run::run;

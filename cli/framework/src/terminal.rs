@@ -1,4 +1,4 @@
-//! Raw terminal mode for guest consoles, and the terminal's width for the status line.
+//! Raw terminal mode for guest consoles, and the terminal's size.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -16,6 +16,16 @@ pub trait Terminal: Send + Sync {
     /// The number of columns of the terminal on stderr. `None` if stderr is not a terminal or does
     /// not know its size, like a serial line.
     fn columns(&self) -> Option<u16>;
+
+    /// The size of the terminal on stdout. `None` in the same cases as for [`Terminal::columns`].
+    fn screen_size(&self) -> Option<ScreenSize>;
+}
+
+/// The size of a terminal, in characters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScreenSize {
+    pub columns: u16,
+    pub rows: u16,
 }
 
 /// The terminal attached to stdin.
@@ -38,6 +48,12 @@ impl Terminal for RealTerminal {
     fn columns(&self) -> Option<u16> {
         let size = rustix::termios::tcgetwinsize(io::stderr()).ok()?;
         (size.ws_col > 0).then_some(size.ws_col)
+    }
+
+    fn screen_size(&self) -> Option<ScreenSize> {
+        let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+        let size = ScreenSize { columns: size.ws_col, rows: size.ws_row };
+        (size.columns > 0 && size.rows > 0).then_some(size)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of whole simulated clusters in one process and in virtual time, with and without faults.
 
+mod actor_tree;
 mod agent_crashes;
 mod archive;
 mod backup_rounds;

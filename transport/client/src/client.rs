@@ -10,12 +10,12 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::LockRow;
 use gantry_model::jobs::plan::JobPlan;
 use gantry_model::messages::{
-    ActorRow, ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CANCEL_TIMEOUT, CancelJob,
+    ActorTree, ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CANCEL_TIMEOUT, CancelJob,
     CancelOutcome, ChangeJobPriority, ChangeQueue, ClusterInfo, ConsoleChunk, ExportState, Fields,
     FlightRow, FoundTag, JOB_RECORDS_MAX, LinkTable, MASTER_FAILOVER_TIMEOUT, MasterFailover,
-    PauseWatcher, PlanJob, PriorityOutcome, QueryActors, QueryCluster, QueryFields, QueryFlight,
+    PauseWatcher, PlanJob, PriorityOutcome, QueryActorTree, QueryCluster, QueryFields, QueryFlight,
     QueryJobs, QueryLinks, QueryLocks, QueryTable, ReadConsole, SearchTags, StateChunk, SubmitJobs,
-    TokenIssue, TokenIssued, WriteConsole, cluster_path, locks_path,
+    TokenIssue, TokenIssued, WriteConsole, cluster_path, inspector_path, locks_path,
 };
 use gantry_model::opcodes::NewJob;
 use gantry_model::query::{Pattern, Resource, Table};
@@ -520,13 +520,13 @@ impl Client {
         self.ask_with_retry(&locks_path(), &QueryLocks {}, None, attempts, Ok).await
     }
 
-    /// Lists the running actors of a node, or of the master if `node` is `None`.
+    /// Lists the actors of the cluster. This needs no master, and a node that does not answer is
+    /// named in the result.
     ///
     /// # Errors
-    /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn list_actors(&self, node: Option<NodeUuid>) -> Result<Vec<ActorRow>, ClientError> {
-        let path = node.map_or_else(cluster_path, node_path);
-        self.read(&path, &QueryActors {}).await
+    /// [`ClientError::Fault`] if a name is unknown, [`ClientError::GaveUp`] if there is no reply.
+    pub async fn query_actor_tree(&self, query: &QueryActorTree) -> Result<ActorTree, ClientError> {
+        self.read(&inspector_path(), query).await
     }
 
     /// Reads a node's flight recorder: the latest messages that the actor at `path`, or any actor,

@@ -41,10 +41,10 @@ use gantry_model::levels::LevelStatus;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew, CertificateRevoke,
     ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, HandOver, Join,
-    LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob, QueryActors, QueryCertificates,
-    QueryCluster, QueryClusterInventory, QueryEvents, QueryFields, QueryHealth, QueryHistory,
-    QueryJobs, QueryRevocationList, QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas,
-    SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
+    LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob, QueryCertificates, QueryCluster,
+    QueryClusterInventory, QueryEvents, QueryFields, QueryHealth, QueryHistory, QueryJobs,
+    QueryRevocationList, QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas, SearchTags,
+    SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
 };
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
@@ -285,7 +285,6 @@ impl Actor for ClusterActor {
             .on::<SearchTags>()
             .on::<gantry_model::messages::QueryStamp>()
             .on::<QueryHealth>()
-            .on::<QueryActors>()
             .on::<WaitJob>()
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()

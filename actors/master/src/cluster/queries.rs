@@ -16,12 +16,11 @@ use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::LockRow;
 use gantry_model::messages::{
-    ActorRow, ClusterInfo, Fields, FoundTag, JOB_RECORDS_MAX, QueryActors, QueryCluster,
-    QueryFields, QueryJobs, QueryLocks, QueryTable, SearchTags, Versions,
+    ClusterInfo, Fields, FoundTag, JOB_RECORDS_MAX, QueryCluster, QueryFields, QueryJobs,
+    QueryLocks, QueryTable, SearchTags, Versions,
 };
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Resource, Table, TableCursor};
-use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{Context, Delivery, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
 
@@ -30,7 +29,7 @@ use super::archive::load_archived_job;
 use crate::context::MasterContext;
 use crate::locks::LockActor;
 
-/// Timeout for the lock actor and the nodes to answer a user's query.
+/// Timeout for the lock actor to answer a user's query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of archived jobs in a list; the newest are shown. Each is read from a file. A
@@ -498,48 +497,5 @@ impl ClusterActor {
             }),
             _ => Err(Fault::new(FaultCode::WrongState, "there is no cluster")),
         }
-    }
-}
-
-impl Handler<QueryActors> for ClusterActor {
-    fn handle(
-        &mut self,
-        _: QueryActors,
-        reply: Reply<Result<Vec<ActorRow>, Fault>>,
-        ctx: &mut Context<Self>,
-    ) {
-        let slot = match self.query_pool.admit(ctx.delivery()) {
-            Ok(slot) => slot,
-            Err(fault) => return reply.send(Err(fault)),
-        };
-        let context = self.context.clone();
-        let state = self.context.state();
-        let asking = async move {
-            let _permit = slot.acquire().await;
-            let ask = |node: &Arc<Node>| {
-                let node = Arc::clone(node);
-                let path = node_path(node.uuid);
-                let agent = context.system.remote::<QueryActors>(node.uuid.into(), path);
-                let request = agent.ask(QueryActors {}, QUERY_TIMEOUT);
-                async move { (node, request.await) }
-            };
-            futures_util::future::join_all(state.nodes.values().map(ask)).await
-        };
-        ctx.spawn_then(asking, |_, answers, _| {
-            let mut rows = Vec::new();
-            for (node, answer) in answers {
-                match answer {
-                    Ok(Ok(node_rows)) => rows.extend(node_rows.into_iter().map(|mut row| {
-                        row.node = node.name.to_string();
-                        row
-                    })),
-                    Ok(Err(fault)) => {
-                        tracing::warn!(node = %node.name, fault = fault.one_line(), "no actors");
-                    }
-                    Err(error) => tracing::warn!(node = %node.name, %error, "no actors"),
-                }
-            }
-            reply.send(Ok(rows));
-        });
     }
 }

@@ -14,7 +14,6 @@ use crate::jobs::plan::JobPlan;
 use crate::jobs::{JobRecord, LogLine};
 use crate::levels::{LevelStatus, Levels};
 use crate::messages::WaitReason;
-use crate::messages::node::ActorRow;
 use crate::names::NodeName;
 use crate::opcodes::{JobStatus, NewJob};
 use crate::query::{FieldDef, Filter, Pattern, Resource, Table, TableCursor};
@@ -383,10 +382,6 @@ pub struct FoundTag {
     pub tag: String,
 }
 
-/// Asks for the live actors of the node that answers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueryActors {}
-
 /// Issues a one-time join token for a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenIssue {
@@ -535,7 +530,6 @@ super::messages! {
     QueryCluster = "cluster.query", Read, Result<ClusterInfo, Fault>;
     QueryHealth = "cluster.query-health", Read, Result<crate::verify::VerifyReport, Fault>;
     SearchTags = "cluster.search-tags", Read, Result<Vec<FoundTag>, Fault>;
-    QueryActors = "node.query-actors", Read, Result<Vec<ActorRow>, Fault>;
     PauseWatcher = "cluster.pause-watcher", Operate, Result<Option<Timestamp>, Fault>;
     ChangeQueue = "cluster.change-queue", Operate, Result<(), Fault>;
     MasterFailover = "cluster.master-failover", Operate, Result<(), Fault>;

@@ -1,5 +1,6 @@
 //! The messages that a cluster's actors accept, and the paths of those actors.
 
+mod actors;
 mod cluster;
 mod display;
 mod events;
@@ -14,13 +15,17 @@ mod shell;
 mod trust;
 mod wait_reason;
 
+pub use actors::{
+    ACTOR_ROWS_MAX, ActorList, ActorRow, ActorState, ActorTree, QueryActorTree, QueryActors,
+    StallRow, TaskRow, TurnAge, Urgency, inspector_path,
+};
 pub use cluster::{
     ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CANCEL_TIMEOUT, CancelJob, CancelOutcome,
     ChangeJobPriority, ChangeQueue, ClusterInfo, ExportState, Fields, FoundTag, JOB_RECORDS_MAX,
     JOB_WAIT_MAX, JobChange, JobControlChanged, Join, JoinReply, MASTER_FAILOVER_TIMEOUT,
-    MasterFailover, MasterIpStatus, PauseWatcher, PlanJob, PriorityOutcome, QueryActors,
-    QueryCluster, QueryFields, QueryHealth, QueryJobs, QueryTable, RaftMembers, Report, ReportAck,
-    SearchTags, StateChunk, SubmitJobs, TokenIssue, TokenIssued, Versions, WaitJob,
+    MasterFailover, MasterIpStatus, PauseWatcher, PlanJob, PriorityOutcome, QueryCluster,
+    QueryFields, QueryHealth, QueryJobs, QueryTable, RaftMembers, Report, ReportAck, SearchTags,
+    StateChunk, SubmitJobs, TokenIssue, TokenIssued, Versions, WaitJob,
 };
 pub use display::{ConnectDisplay, DisplayConnection, ReadDisplay, WriteDisplay};
 pub use events::{
@@ -46,10 +51,10 @@ pub use monitoring::{
     QueryVolumeDetails, Usage, UsagePoint,
 };
 pub use node::{
-    ActorRow, CallNode, ConsoleChunk, DisplayTicket, Expedite, ExpediteStop, FollowMaster,
-    GatherFacts, HoldMasterIp, InstallTerm, LeaveCluster, MasterHasChanged, MembershipStatus,
-    OpenDisplay, OpenedDisplay, QueryGuestAddresses, ReadConsole, ReleaseMasterIp, SelfFence,
-    StallRow, TermInstalled, WriteConsole,
+    CallNode, ConsoleChunk, DisplayTicket, Expedite, ExpediteStop, FollowMaster, GatherFacts,
+    HoldMasterIp, InstallTerm, LeaveCluster, MasterHasChanged, MembershipStatus, OpenDisplay,
+    OpenedDisplay, QueryGuestAddresses, ReadConsole, ReleaseMasterIp, SelfFence, TermInstalled,
+    WriteConsole,
 };
 pub use replicas::{ReplicaReportAck, ReplicaVerdict, ReportReplicas};
 pub use shell::{FILE_CHUNK_BYTES, PutFile, RunOnce, RunProgress, RunShell, RunState};

@@ -10,7 +10,7 @@ use crate::jobs::steps::{StepId, StepResult};
 use crate::params::HvParams;
 use crate::rpc::calls::{CallOutcome, NodeCall};
 use crate::rpc::facts::{Fact, FactQuery};
-use crate::units::{Millis, Timestamp};
+use crate::units::Millis;
 
 /// Asks a node to execute a call. Sent to the path of [`NodeCall::target`].
 ///
@@ -213,34 +213,6 @@ impl std::fmt::Debug for DisplayTicket {
 /// Asks the guest agent for the guest's IP addresses. The answer is untrusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryGuestAddresses {}
-
-/// Statistics of a live actor, for display.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ActorRow {
-    /// The node that runs the actor.
-    pub node: String,
-    pub path: String,
-    pub mailbox: u64,
-    pub handled: u64,
-    pub restarts: u64,
-    /// The slowest message kind and its duration in microseconds.
-    pub slowest: Option<(String, u64)>,
-    /// How many of its turns have held their thread for too long.
-    pub stalls: u64,
-    pub last_stall: Option<StallRow>,
-}
-
-/// A turn of an actor that held its thread for too long.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StallRow {
-    /// The message or continuation.
-    pub during: String,
-    /// When it began.
-    pub since: Timestamp,
-    /// How long it took, or has taken so far.
-    pub took: Millis,
-    pub is_over: bool,
-}
 
 super::messages! {
     CallNode = "node.call", Consensus, Result<CallOutcome, Fault>;

@@ -17,19 +17,17 @@ use gantry_hv::HvEvent;
 use gantry_model::errors::Fault;
 use gantry_model::ids::MasterTerm;
 use gantry_model::messages::{
-    ActorRow, CallNode, FollowMaster, GatherFacts, InstallTerm, LeaveCluster, MembershipStatus,
-    MoveToCluster, PutFile, QueryActors, QueryFlight, QueryLinks, QueryUsage, QueryUsageHistory,
-    RunOnce, RunShell, SelfFence, StallRow, TermInstalled,
+    CallNode, FollowMaster, GatherFacts, InstallTerm, LeaveCluster, MembershipStatus,
+    MoveToCluster, PutFile, QueryFlight, QueryLinks, QueryUsage, QueryUsageHistory, RunOnce,
+    RunShell, SelfFence, TermInstalled,
 };
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{CallTarget, NodeCall};
 use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::NodeInfo;
-use gantry_model::units::{Millis, Timestamp};
-use gantry_runtime::{Actor, ActorInfo, Context, Handler, Protocol, Reply, TimerHandle};
+use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, TimerHandle};
 use guests::{AllGuests, GuestPolls, list_all_guests};
 use tokio::sync::{broadcast, watch};
-use tokio::time::Instant;
 
 use super::ActorRefs;
 use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call};
@@ -202,7 +200,6 @@ impl Actor for NodeActor {
             .on::<FollowMaster>()
             .on::<LeaveCluster>()
             .on::<GatherFacts>()
-            .on::<QueryActors>()
             .on::<QueryFlight>()
             .on::<QueryLinks>()
             .on::<QueryUsage>()
@@ -354,88 +351,5 @@ impl Handler<GatherFacts> for NodeActor {
         let deadline = ctx.delivery().deadline;
         let gather = facts::gather(env, message.queries, self.guests(), deadline);
         ctx.spawn_then(gather, move |_, facts, _| reply.send(facts));
-    }
-}
-
-impl Handler<QueryActors> for NodeActor {
-    fn handle(
-        &mut self,
-        _: QueryActors,
-        reply: Reply<Result<Vec<ActorRow>, Fault>>,
-        ctx: &mut Context<Self>,
-    ) {
-        let node = self.env.name.as_str();
-        let clock = ctx.system().platform().clock();
-        let now = clock.now();
-        let wall = clock.wall();
-        let actors = ctx.system().actors();
-        reply.send(Ok(actors.iter().map(|info| actor_row(node, info, now, wall)).collect()));
-    }
-}
-
-/// `now` and `wall` are the current time on the monotonic clock and on the wall clock. They are
-/// used to convert instants into timestamps.
-fn actor_row(node: &str, info: &ActorInfo, now: Instant, wall: Duration) -> ActorRow {
-    let to_micros = |took: Duration| u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-    ActorRow {
-        node: node.to_owned(),
-        path: info.path.to_string(),
-        mailbox: info.mailbox_messages,
-        handled: info.handled,
-        restarts: u64::from(info.restarts),
-        slowest: info.slowest.first().map(|(name, took)| ((*name).to_owned(), to_micros(*took))),
-        stalls: u64::from(info.stalls),
-        last_stall: info.last_stall.map(|stall| StallRow {
-            during: stall.during.to_owned(),
-            since: Timestamp(to_micros(wall.saturating_sub(now.duration_since(stall.since)))),
-            took: Millis(to_micros(stall.took) / 1000),
-            is_over: stall.is_over,
-        }),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use gantry_runtime::{Stall, Thread};
-    use gantry_wire::ActorPath;
-
-    use super::*;
-
-    #[test]
-    fn stalls_are_reported_in_wall_clock_time() {
-        let since = Instant::now();
-        let stall = Stall {
-            during: "node.call",
-            since,
-            took: Duration::from_micros(700_900),
-            is_over: true,
-        };
-        let info = ActorInfo {
-            path: ActorPath::new("/node/1").expect("valid"),
-            kind: "node",
-            parent: None,
-            thread: Thread::Control,
-            mailbox_messages: 0,
-            mailbox_bytes: 0,
-            handled: 7,
-            restarts: 0,
-            stalls: 3,
-            last_stall: Some(stall),
-            is_down: false,
-            busy: None,
-            last_failure: None,
-            tasks: Vec::new(),
-            since_last_turn: None,
-            slowest: Vec::new(),
-        };
-        let later = Duration::from_secs(40);
-        let row = actor_row("node1.example", &info, since + later, Duration::from_secs(1000));
-        let expected = StallRow {
-            during: "node.call".to_owned(),
-            since: Timestamp(960_000_000),
-            took: Millis(700),
-            is_over: true,
-        };
-        assert_eq!((row.stalls, row.last_stall), (3, Some(expected)));
     }
 }

@@ -2,7 +2,7 @@
 
 use gantry_model::config::{DiskTemplate, GuestSpec};
 use gantry_model::errors::FaultCode;
-use gantry_model::messages::{GatherFacts, QueryActors, QueryFlight, QueryLinks};
+use gantry_model::messages::{GatherFacts, QueryFlight, QueryLinks};
 use gantry_model::params::{HypervisorKind, KvmParams};
 use gantry_model::rpc::calls::node_path;
 use gantry_model::rpc::facts::{Fact, FactQuery};
@@ -106,19 +106,6 @@ fn the_node_is_measured_and_answers_keep_the_order_of_queries() {
         assert!(info.pools.iter().any(|pool| pool.template == DiskTemplate::File));
         let nothing = GatherFacts { queries: Vec::new() };
         assert_eq!(node.ask(node_path(NODE), nothing).await.expect("answered"), []);
-    });
-}
-
-#[test]
-fn the_actors_of_a_node_are_listed() {
-    simulate(async {
-        let fixture = Fixture::new();
-        let node = fixture.boot().await;
-        node.call_ok(&message(1, start(1))).await;
-        let rows = node.ask(node_path(NODE), QueryActors {}).await.expect("answered");
-        let paths: Vec<_> = rows.iter().map(|row| row.path.as_str()).collect();
-        assert!(paths.contains(&format!("/instance/{WEB1}").as_str()), "{paths:?}");
-        assert!(rows.iter().all(|row| row.node == "node1.example"));
     });
 }
 

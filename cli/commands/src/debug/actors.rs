@@ -1,63 +1,104 @@
 //! `gantry debug actors`
 
+mod lines;
+mod watch;
+
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::listing::rows::{Column, column, show_rows};
+use gantry_framework::listing::rows::show_rows_with_defaults;
 use gantry_framework::options::ListArgs;
-use gantry_model::messages::{ActorRow, StallRow};
-use gantry_model::query::{Cell, FieldKind, Resource};
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::number::whole_number;
+use gantry_model::messages::{ACTOR_ROWS_MAX, ActorTree, QueryActorTree};
+use gantry_model::names::NodeName;
+use gantry_model::query::Resource;
+use gantry_model::units::Millis;
 use serde_json::json;
 
-const COLUMNS: &[Column<ActorRow>] = &[
-    column!("node", "Node", Text, |row| Cell::Value(json!(row.node))),
-    column!("path", "Path", Text, |row| Cell::Value(json!(row.path))),
-    column!("mailbox", "Mailbox", Number, |row| Cell::Value(json!(row.mailbox))),
-    column!("handled", "Handled", Number, |row| Cell::Value(json!(row.handled))),
-    column!("restarts", "Restarts", Number, |row| Cell::Value(json!(row.restarts))),
-    column!("slowest", "Slowest", Text, |row| match &row.slowest {
-        Some((message, micros)) => Cell::Value(json!(format!("{message} {micros}us"))),
-        None => Cell::Unavailable,
-    }),
-    column!("stalls", "Stalls", Number, |row| Cell::Value(json!(row.stalls))),
-    column!("stalled_in", "Stalled_in", Text, |row| stall_cell(row, |stall| json!(stall.during))),
-    column!("stalled_since", "Stalled_since", Timestamp, |row| {
-        stall_cell(row, |stall| json!(stall.since))
-    }),
-    column!("stalled_ms", "Stalled_ms", Number, |row| stall_cell(row, |stall| json!(stall.took))),
-    column!("stuck", "Stuck", Bool, |row| {
-        Cell::Value(json!(row.last_stall.as_ref().is_some_and(|stall| !stall.is_over)))
-    }),
-];
+use self::lines::{COLUMNS, DEFAULT_FIELDS, arrange_as_tree, count_omitted, describe_gaps};
 
-/// List live actors and how busy they are
+const _: () = assert!(ACTOR_ROWS_MAX == 5_000, "the error of --limit names this number");
+
+/// Show the supervision tree of the cluster's actors
 ///
-/// By default, the actors of the master are listed. A stall is a message that has blocked its
-/// thread for half a second or longer. The list shows the number of stalls and, for the last one,
-/// the message, the time, the duration in milliseconds, and whether the thread is still blocked.
+/// Each actor is shown below its supervisor, with the messages that wait in its mailbox, its
+/// restarts, the message in progress, the number of its pending tasks, and its last failure. An
+/// actor is idle, busy, waiting (it handles nothing else until a task ends), down (it has failed
+/// and will be restarted), or stuck (it blocks its thread). `-o all` shows more fields.
+///
+/// All nodes are asked at once, and those that do not answer are named. No master is needed, but
+/// without one, a node that is not a master candidate shows only its own actors.
 ///
 /// Example: gantry debug actors -n node2.example
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Show only this node
-    #[arg(short, long, value_name = "NODE")]
-    node: Option<String>,
+    /// Show only this node; can be repeated
+    #[arg(short, long = "node", value_name = "NODE")]
+    nodes: Vec<NodeName>,
+    /// Show only the actors at this path and below, such as /instance/web1; * matches any segment
+    #[arg(short, long, value_name = "PATH")]
+    path: Option<String>,
+    /// Maximum number of actors per node, most urgent first; the default is 4 to 60, depending on
+    /// the number of nodes
+    #[arg(long, value_name = "COUNT",
+        value_parser = whole_number::<u32>(1, 5_000, "a whole number from 1 to 5000"))]
+    limit: Option<u32>,
+    /// Keep the most urgent actors on the screen, like top, until you press q. Without a terminal,
+    /// print the tree repeatedly
+    #[arg(short, long)]
+    watch: bool,
+    /// Time between the updates of --watch
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration,
+        requires = "watch")]
+    interval: Millis,
     #[command(flatten)]
     list: ListArgs,
 }
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let client = ctx.client().await?;
-    let node = match &args.node {
-        Some(name) => {
-            ctx.record_typed_names(Resource::Node, std::slice::from_ref(name));
-            Some(client.find_node_uuid(name).await?)
-        }
-        None => None,
-    };
-    let rows = client.list_actors(node).await?;
-    show_rows(ctx, COLUMNS, &rows, &args.list)
+impl Args {
+    /// Whether Ctrl-C is the normal way to end the command.
+    pub(crate) fn handles_interrupt(&self) -> bool {
+        self.watch
+    }
 }
 
-fn stall_cell(row: &ActorRow, value: impl FnOnce(&StallRow) -> serde_json::Value) -> Cell {
-    row.last_stall.as_ref().map_or(Cell::Unavailable, |stall| Cell::Value(value(stall)))
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { nodes, path, limit, watch: is_live, interval, list } = args;
+    if is_live && ctx.json() {
+        return Err(CommandError::argument("--json prints one document, and excludes --watch"));
+    }
+    let typed_names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    if !typed_names.is_empty() {
+        ctx.record_typed_names(Resource::Node, &typed_names);
+    }
+    let query = QueryActorTree { nodes, path, limit };
+    if is_live {
+        return watch::run(ctx, &query, interval.into(), &list).await;
+    }
+    let tree = ctx.client().await?.query_actor_tree(&query).await?;
+    print_tree(ctx, &tree, &list)
+}
+
+fn print_tree(
+    ctx: &mut Context<'_>,
+    tree: &ActorTree,
+    list: &ListArgs,
+) -> Result<(), CommandError> {
+    // Without default fields, all are shown.
+    let is_complete = ctx.json() && list.output.is_none();
+    let default_fields: &[&str] = if is_complete { &[] } else { &DEFAULT_FIELDS };
+    let shown = show_rows_with_defaults(ctx, COLUMNS, default_fields, &arrange_as_tree(tree), list);
+    if let Some(actors) = ctx.take_document() {
+        ctx.set_document(json!({
+            "actors": actors,
+            "omitted": count_omitted(tree),
+            "unreachable": tree.unreachable,
+            "local_only": tree.local_only,
+        }));
+    }
+    shown?;
+    for line in describe_gaps(tree) {
+        ctx.warn(&line)?;
+    }
+    Ok(())
 }

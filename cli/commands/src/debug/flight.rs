@@ -63,7 +63,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         && answers.iter().all(|(_, rows)| rows.is_none())
     {
         let text = format!("no actor has the path '{path}'");
-        return Err(CommandError::argument(text).hint("`gantry debug actors` lists them all"));
+        return Err(CommandError::argument(text).hint("`gantry debug actors -o path` lists them"));
     }
     let mut rows: Vec<Row> = Vec::new();
     for (node, node_rows) in answers {

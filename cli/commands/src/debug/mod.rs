@@ -34,6 +34,11 @@ pub(crate) enum DebugCommand {
 }
 
 impl DebugCommand {
+    /// Whether the command handles Ctrl-C itself.
+    pub(crate) fn handles_interrupt(&self) -> bool {
+        matches!(self, Self::Actors(args) if args.handles_interrupt())
+    }
+
     pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self {
             Self::Delay(args) => delay::run(ctx, args).await,

@@ -17,7 +17,7 @@ use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeJobPriority, ChangeQueue,
     ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, PauseWatcher, PlanJob,
-    PriorityOutcome, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryEvents,
+    PriorityOutcome, PutFile, QueryActorTree, QueryCertificates, QueryCluster, QueryEvents,
     QueryFields, QueryFlight, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryTable,
     ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WaitReason,
     WriteConsole, local_path,
@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::fake_diagnostics::{
-    actors, answer_local_request, cancel, certificates, flight_records, links, state_chunk,
+    actor_tree, answer_local_request, cancel, certificates, flight_records, links, state_chunk,
 };
 use crate::fake_tables::{WEB1, cluster, instances, nodes, select, without_fields};
 use crate::harness::NOW;
@@ -409,7 +409,9 @@ impl FakeCluster {
             MasterFailover::WIRE_NAME => reply::<MasterFailover>(&Ok(())),
             QueryCertificates::WIRE_NAME => certificates(),
             SearchTags::WIRE_NAME => search_tags(&decode(body).expect("decodes")),
-            QueryActors::WIRE_NAME => reply::<QueryActors>(&Ok(actors(path))),
+            QueryActorTree::WIRE_NAME => {
+                reply::<QueryActorTree>(&actor_tree(&decode(body).expect("decodes")))
+            }
             QueryFlight::WIRE_NAME => flight_records(&decode(body).expect("decodes")),
             QueryLinks::WIRE_NAME => reply::<QueryLinks>(&Ok(links())),
             ExportState::WIRE_NAME => state_chunk(&decode(body).expect("decodes")),

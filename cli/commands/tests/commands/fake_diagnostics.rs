@@ -1,6 +1,6 @@
 //! The fake cluster's replies to diagnostic, node-local and other administrative requests.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use gantry_model::config::trust::IssuedCertificateRecord;
@@ -8,19 +8,21 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, RunEpoch};
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName, LockRow};
 use gantry_model::messages::{
-    ActorRow, CancelJob, CancelOutcome, CertificateRow, ConsoleChunk, ExportState, FlightRow,
-    LinkCounts, LinkRow, LinkTable, LocalGuest, LocalGuests, MasterReachability, QueryCertificates,
-    QueryFlight, QueryLocalGuests, ReadLocalConsole, StallRow, StartLocally, StateChunk,
-    StopLocally, WriteLocalConsole,
+    ActorList, ActorRow, ActorState, ActorTree, CancelJob, CancelOutcome, CertificateRow,
+    ConsoleChunk, ExportState, FlightRow, LinkCounts, LinkRow, LinkTable, LocalGuest, LocalGuests,
+    MasterReachability, QueryActorTree, QueryCertificates, QueryFlight, QueryLocalGuests,
+    ReadLocalConsole, StallRow, StartLocally, StateChunk, StopLocally, TaskRow, TurnAge,
+    WriteLocalConsole,
 };
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::{Millis, Timestamp};
-use gantry_wire::{AskError, Envelope, Message, decode};
+use gantry_wire::{ActorPath, AskError, Envelope, Message, decode};
 
 use crate::fake_cluster::reply;
+use crate::fake_tables::WEB1;
 use crate::harness::NOW;
 
 /// One certificate with the reader role.
@@ -181,27 +183,88 @@ pub(crate) fn locks() -> Vec<LockRow> {
     ]
 }
 
-/// Three actors: one that never stalled, one that recovered from a stall, and one that is stalled.
-pub(crate) fn actors(path: &str) -> Vec<ActorRow> {
-    let row = |path: String, last_stall: Option<StallRow>| ActorRow {
-        node: "node1.example".to_owned(),
-        path,
-        mailbox: 2,
+const NODE1_UUID: &str = "00000000-0000-0000-0000-0000000000a1";
+const NODE2_UUID: &str = "00000000-0000-0000-0000-0000000000a2";
+
+fn idle_actor(kind: &str, path: &str) -> ActorRow {
+    ActorRow {
+        path: ActorPath::new(path).expect("valid"),
+        kind: kind.to_owned(),
+        parent: None,
+        state: ActorState::Idle,
+        mailbox: 0,
         handled: 1234,
+        since_last_turn: Some(Millis(40)),
+        in_progress: None,
+        tasks: Vec::new(),
         restarts: 0,
+        last_failure: None,
         slowest: Some(("cluster.query-table".to_owned(), 950)),
-        stalls: last_stall.iter().map(|stall| 1 + u64::from(stall.is_over)).sum(),
-        last_stall,
-    };
+        stalls: 0,
+        last_stall: None,
+    }
+}
+
+/// Four actors: one is idle, one has failed and stalled earlier, one is busy, and one is stuck.
+fn actors_of_node1() -> ActorList {
+    let call = |age_ms| TurnAge { name: "node.call".to_owned(), age: Millis(age_ms) };
     let stall = |took, is_over| StallRow {
         during: "node.call".to_owned(),
         since: Timestamp(1_795_327_674_773_264),
         took: Millis(took),
         is_over,
     };
-    vec![
-        row(path.to_owned(), None),
-        row(format!("{path}/was"), Some(stall(740, true))),
-        row(format!("{path}/is"), Some(stall(2000, false))),
-    ]
+    let node = ActorRow {
+        restarts: 1,
+        last_failure: Some(call(3_600_000)),
+        stalls: 2,
+        last_stall: Some(stall(740, true)),
+        ..idle_actor("node", &format!("/node/{NODE1_UUID}"))
+    };
+    let instance = ActorRow {
+        parent: Some(node.path.clone()),
+        state: ActorState::Busy,
+        in_progress: Some(call(300_000)),
+        tasks: vec![TaskRow { oldest: call(300_000), n_tasks: 1 }],
+        ..idle_actor("instance", &format!("/instance/{WEB1}"))
+    };
+    let storage = ActorRow {
+        parent: Some(node.path.clone()),
+        state: ActorState::Stuck,
+        mailbox: 2,
+        in_progress: Some(call(2000)),
+        stalls: 1,
+        last_stall: Some(stall(2000, false)),
+        ..idle_actor("storage", &format!("/node/{NODE1_UUID}/storage"))
+    };
+    ActorList {
+        rows: vec![storage, instance, node, idle_actor("cluster", "/cluster")],
+        omitted: BTreeMap::from([("instance".to_owned(), 400)]),
+    }
+}
+
+/// The actors of two nodes. If all nodes are asked, a third one does not answer.
+pub(crate) fn actor_tree(query: &QueryActorTree) -> Result<ActorTree, Fault> {
+    let name = |name: &str| NodeName::new(name).expect("valid");
+    let rows = vec![idle_actor("node", &format!("/node/{NODE2_UUID}"))];
+    let mut tree = ActorTree::default();
+    tree.nodes.insert(name("node1.example"), actors_of_node1());
+    tree.nodes.insert(name("node2.example"), ActorList { rows, omitted: BTreeMap::new() });
+    tree.names.insert(NODE1_UUID.to_owned(), "node1.example".to_owned());
+    tree.names.insert(NODE2_UUID.to_owned(), "node2.example".to_owned());
+    tree.names.insert(WEB1.to_string(), "web1".to_owned());
+    if query.nodes.is_empty() {
+        tree.unreachable.insert(name("node3.example"), "no connection".to_owned());
+        return Ok(tree);
+    }
+    let is_named = |node: &NodeName, typed: &NodeName| {
+        node == typed || node.as_str() == format!("{typed}.example")
+    };
+    for typed in &query.nodes {
+        if !tree.nodes.keys().any(|node| is_named(node, typed)) {
+            return Err(Fault::new(FaultCode::UnknownEntity, format!("Node '{typed}' not known")));
+        }
+    }
+    tree.nodes.retain(|node, _| query.nodes.iter().any(|typed| is_named(node, typed)));
+    Ok(tree)
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_client::{Client, ClientError};
-use gantry_commands::{Connect, ExitCode, Io, Terminal, run};
+use gantry_commands::{Connect, ExitCode, Io, ScreenSize, Terminal, run};
 use gantry_model::units::Timestamp;
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
@@ -93,6 +93,11 @@ impl Terminal for CountingTerminal {
 
     fn columns(&self) -> Option<u16> {
         Some(80)
+    }
+
+    /// The screen is lower than the tables of the fake cluster.
+    fn screen_size(&self) -> Option<ScreenSize> {
+        Some(ScreenSize { columns: 80, rows: 6 })
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The expected output is in `snapshots/`. Use `cargo insta review` to inspect and accept changes.
 
+mod actors;
 mod cluster;
 mod console;
 mod docs;

@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::listing::show;
 use crate::options::{ListArgs, UnitsArgs};
+use crate::output::cells::{ListStyle, format_query_table};
 
 /// A column definition. `cell` extracts the column's value from a row.
 pub struct Column<T> {
@@ -77,13 +78,27 @@ pub fn show_rows_with_defaults_and_units<T>(
     args: &ListArgs,
     units: UnitsArgs,
 ) -> Result<(), CommandError> {
-    let all_fields: Vec<&str> = columns.iter().map(|column| column.name).collect();
-    let fields = match args.fields(default_fields) {
-        fields if fields.is_empty() => all_fields.iter().map(|&name| name.to_owned()).collect(),
-        fields => fields,
-    };
+    let fields = all_fields_if_empty(columns, args.fields(default_fields));
     let style = args.style(units, ctx.io);
     show(ctx, &build_table(columns, rows, &fields), &style)
+}
+
+/// Returns the lines of a table instead of printing them. Without `fields`, it has all columns.
+#[must_use]
+pub fn format_rows<T>(
+    columns: &[Column<T>],
+    fields: Vec<String>,
+    rows: &[T],
+    style: &ListStyle,
+) -> Vec<String> {
+    format_query_table(&build_table(columns, rows, &all_fields_if_empty(columns, fields)), style)
+}
+
+fn all_fields_if_empty<T>(columns: &[Column<T>], fields: Vec<String>) -> Vec<String> {
+    if fields.is_empty() {
+        return columns.iter().map(|column| column.name.to_owned()).collect();
+    }
+    fields
 }
 
 fn build_table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {
