@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use gantry_wire::Role;
 use quinn::{Connection, ConnectionError};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use uuid::Uuid;
@@ -53,7 +54,8 @@ impl UntrustedSide {
 impl QuicLink {
     /// Switches to a new certificate and new trusted CAs. Closes every connection, including bulk
     /// transfers, on which either end presented a certificate that these CAs do not fully accept.
-    /// Other connections stay open. The role and id must not change.
+    /// Other connections stay open. The id must not change. If the role does, peers see that only
+    /// on new connections; see [`QuicLink::close_node_sessions_with_old_certificate`].
     ///
     /// # Errors
     /// [`TlsError`] if the identity is unusable or has a different id. Nothing changes then.
@@ -123,11 +125,22 @@ impl QuicLink {
     /// Closes the connections on which this end presented an older certificate, because peers grant
     /// only the rights of that certificate. The connections are reopened on demand.
     pub fn close_sessions_with_old_certificate(&self) {
+        self.close_old_sessions(|_| true);
+    }
+
+    /// Like [`QuicLink::close_sessions_with_old_certificate`], but keeps the connections of
+    /// clients. Bulk transfers continue in both cases. Pending asks to and from the other nodes end
+    /// with an unknown outcome.
+    pub fn close_node_sessions_with_old_certificate(&self) {
+        self.close_old_sessions(|role| matches!(role, Role::Candidate | Role::Node));
+    }
+
+    fn close_old_sessions(&self, is_affected: impl Fn(Role) -> bool) {
         let hub = self.hub();
         let tls = hub.tls();
         let current = tls.own_chain().first();
         for session in hub.all_cells().iter().filter_map(|cell| cell.session()) {
-            if session.tls.own_chain().first() != current {
+            if is_affected(session.peer.role) && session.tls.own_chain().first() != current {
                 let reason = "reconnecting with a newer certificate";
                 tracing::debug!(peer = %session.peer.node, reason, "connection ended");
                 session.connection.close(CloseCode::Untrusted.number(), reason.as_bytes());

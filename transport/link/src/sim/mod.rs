@@ -120,6 +120,12 @@ impl SimNetwork {
         self.with_state(|state, _| state.set_certificate(node, certificate));
     }
 
+    /// Gives a running node another role. As after a new certificate, it reopens its connections to
+    /// other nodes, and keeps those of clients and its bulk transfers.
+    pub fn change_role(&self, node: NodeId, role: Role) {
+        self.with_state(|state, now| state.change_role(node, role, now));
+    }
+
     /// The address of a node, the same at every boot.
     #[must_use]
     pub fn addr(&self, node: NodeId) -> SocketAddr {

@@ -90,6 +90,7 @@ enum Payload {
 pub(super) enum CloseReason {
     Goodbye,
     Forgotten,
+    RoleChanged,
 }
 
 enum Event {
@@ -509,6 +510,7 @@ impl NetworkState {
                 let (certainty, reason) = match close_reason {
                     CloseReason::Goodbye => (Certainty::Gone, "it disconnected normally"),
                     CloseReason::Forgotten => (Certainty::Silent, "it forgot this node"),
+                    CloseReason::RoleChanged => (Certainty::Silent, "its role has changed"),
                 };
                 self.mark_down(between, connection, side, certainty, reason, now);
                 return None;

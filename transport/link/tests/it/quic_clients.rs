@@ -226,3 +226,27 @@ async fn both_ends_count_their_traffic() {
         assert!(counts.rtt > Duration::ZERO && counts.streams >= 1, "{counts:?}");
     }
 }
+
+#[tokio::test]
+async fn a_new_role_reaches_the_other_nodes_while_commands_stay_connected() {
+    let fixture = QuicFixture::new();
+    let [master_id, node_id] = [0, 1].map(QuicFixture::node_id);
+    let master = fixture.start_node(0, Recorder::new());
+    let node = fixture.start_node(1, Recorder::new());
+    node.add_peer(master_id, vec![master.local_addr()]);
+    let echo = |from: &QuicLink, to| from.ask(to, envelope("/echo", "x", ASK_DEADLINE_MS));
+    assert_eq!(echo(&node, master_id).await, Ok(Bytes::from("x")));
+    let command = client(admin_identity(&fixture), Recorder::new());
+    command.connect(vec![node.local_addr()]).await.expect("connects");
+    let mut master_events = master.events();
+    let mut command_events = command.events();
+
+    let promoted = LinkIdentity::certified(fixture.issue(Role::Candidate, node_id));
+    node.renew(&promoted, now_unix_s()).expect("usable");
+    node.close_node_sessions_with_old_certificate();
+    let is_candidate =
+        |event: &PeerEvent| matches!(event, PeerEvent::Up(peer) if peer.role == Role::Candidate);
+    await_event(&mut master_events, "the new role", is_candidate).await;
+    assert_eq!(echo(&command, node_id).await, Ok(Bytes::from("x")));
+    command_events.try_recv().expect_err("the command has not lost its connection");
+}

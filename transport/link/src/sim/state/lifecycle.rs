@@ -1,6 +1,6 @@
 //! Opening and closing of simulated connections.
 
-use gantry_wire::{BootId, NodeId};
+use gantry_wire::{BootId, NodeId, Role};
 use tokio::time::Instant;
 
 use super::{
@@ -253,6 +253,24 @@ impl NetworkState {
         let lane = Lane::Control;
         self.send(Packet { between, connection, from: side, lane, payload }, now);
         self.connections.get(&between).map(|current| current.arrivals[side][lane.index()])
+    }
+
+    pub(in crate::sim) fn change_role(&mut self, node: NodeId, role: Role, now: Instant) {
+        let Some(process) = self.processes.get_mut(&node) else { return };
+        process.role = role;
+        self.identities.insert(node, process.as_peer());
+        for peer in self.peers(node) {
+            if !matches!(peer.role, Role::Candidate | Role::Node) {
+                continue;
+            }
+            let between = NodePair::new(node, peer.node);
+            let Some(id) = self.connections.get(&between).map(|current| current.id) else {
+                continue;
+            };
+            self.close(node, peer.node, CloseReason::RoleChanged, now);
+            let reason = "the role of this node has changed";
+            self.mark_down(between, id, between.side(node), Certainty::Silent, reason, now);
+        }
     }
 
     pub(in crate::sim) fn forget(&mut self, from: NodeId, to: NodeId, now: Instant) {
