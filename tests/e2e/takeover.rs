@@ -85,8 +85,11 @@ fn a_node_retries_its_restart_while_its_journal_is_locked() {
     let node = cluster.nodes_except(cluster.wait_for_master(1, 2))[0];
     let name = cluster.node(node).name.as_str();
     cluster.gantry(&["node", "modify", "--master-candidate", "no", name]).success();
-    // The node restarts to become a Raft member again. The thread below already waits for the
-    // journal's lock, so it gets the lock before the restarted node does.
+    // With a file where its log belongs, the running node cannot become a Raft member again, and
+    // restarts for it. The thread below already waits for the journal's lock, so it gets the lock
+    // before the restarted node does.
+    let obstacle = cluster.node(node).state_dir.join("log");
+    std::fs::write(&obstacle, "").expect("the log was moved aside");
     let journal = cluster.node(node).state_dir.join("agent.redb");
     let journal = std::fs::File::options().read(true).write(true).open(journal).expect("opens");
     let holder = std::thread::spawn(move || {
@@ -99,6 +102,8 @@ fn a_node_retries_its_restart_while_its_journal_is_locked() {
         let log = cluster.node(node).daemon.as_ref().expect("it runs").stderr();
         log.contains("could not restart the node yet").then_some(())
     });
-    drop(holder.join().expect("the thread has the lock"));
+    let lock = holder.join().expect("the thread has the lock");
+    std::fs::remove_file(obstacle).expect("it is still there");
+    drop(lock);
     client.wait().success();
 }

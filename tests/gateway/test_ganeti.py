@@ -198,6 +198,6 @@ class Demotion(ClusterTestCase):
         os.write(keyboard, b"y\n")
         for output in [renewal.communicate(timeout=60)[0], self.gantry(*renew, "-f")]:
             self.assertEqual(json.loads(output)["gateways"]["left_out"], ["node3.demo"])
-        # The node's daemon restarts for its new role, so retry.
+        # The node's daemon reconnects for its new role, so retry.
         named = lambda: json.loads(self.gantry(*renew, "-f", "--gateway-node", "node3.demo", codes=(0, 1)))
         wait_until("it gets them", lambda: "node3.demo" in named().get("gateways", {}).get("replaced", []))

@@ -419,8 +419,8 @@ impl FaultInjector {
                     self.cut_power(machine, None).await;
                 }
                 self.start_later(machine);
-            } else if self.cluster.apply_membership_change(machine) {
-                self.start(machine).await;
+            } else if self.cluster.needs_role_change(machine) {
+                self.change_role(machine).await;
             } else if self.cluster.has_stopped(machine) {
                 let reason = self.cluster.store_of(machine).and_then(Store::failure);
                 let reason = reason.unwrap_or_default();
@@ -475,13 +475,31 @@ impl FaultInjector {
         }
     }
 
-    /// Whether every machine is running, with no restart pending for a change of Raft membership.
+    /// Whether every machine is running, with no change of its role pending.
     pub(super) fn are_all_running(&self) -> bool {
         self.machines.iter().all(|machine| {
             !self.cluster.is_down(*machine)
-                && !self.cluster.needs_restart(*machine)
+                && !self.cluster.needs_role_change(*machine)
                 && !self.cluster.has_stopped(*machine)
         })
+    }
+
+    /// Lets a machine take its new role. If a fault prevents that, it restarts, like a real daemon.
+    async fn change_role(&mut self, machine: MachineNumber) {
+        match tokio::time::timeout(START_TIMEOUT, self.cluster.change_role(machine)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => {
+                let error = ErrorChain(&error);
+                tracing::info!(machine = machine.0, %error, "no change of role");
+            }
+            Err(_) if self.cluster.is_down(machine) => {}
+            Err(_) => {
+                let number = machine.0;
+                let text = format!("machine {number} did not take its role in {START_TIMEOUT:?}");
+                self.violations.push(text);
+            }
+        }
+        self.cluster.crash(machine);
     }
 
     /// Starts a machine. The start may fail because a disk is full or the machine crashes; it is

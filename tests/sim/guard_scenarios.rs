@@ -74,7 +74,7 @@ async fn voter_obeys_stale_removal() -> bool {
     cluster.heal(first, victim);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(votes(&cluster), "nobody has taken its vote");
-    cluster.needs_restart(victim)
+    cluster.needs_role_change(victim)
 }
 
 /// A partitioned master still believes that it leads, and is asked about a job that its successor

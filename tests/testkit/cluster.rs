@@ -16,6 +16,7 @@ use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::levels::Levels;
 use gantry_model::messages::{Join, JoinReply, TokenIssue, cluster_path};
 use gantry_model::names::NodeName;
+use gantry_model::opcodes::OpRequest;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_node::FakeScripts;
 use gantry_runtime::System;
@@ -28,7 +29,7 @@ use gantry_wire::{NodeId, Role, hex};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::client::{AcknowledgedJobs, SimClient};
+use crate::client::{AcknowledgedJobs, JobEnd, SimClient};
 use crate::configuration::first_entry;
 use crate::monitor::Monitor;
 use crate::ops::node_name;
@@ -293,29 +294,21 @@ impl SimCluster {
         self.machine_mut(machine).levels = levels;
     }
 
-    /// Waits until Raft has `n_voters` voters and `n_learners` learners, and no restart is pending.
-    /// Restarts the machines whose Raft membership changes, as a real daemon does by itself.
+    /// Waits until Raft has `n_voters` voters and `n_learners` learners, and no change of role is
+    /// pending. Carries out these changes, as a real daemon does automatically.
     ///
     /// # Panics
     /// On timeout.
     pub async fn wait_for_raft_members(&mut self, n_voters: usize, n_learners: usize) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let running = self.machines.iter().filter(|machine| !machine.is_down());
-            let to_restart: Vec<_> = running
-                .filter(|machine| machine.needs_role_change())
-                .map(|machine| machine.number)
-                .collect();
-            for number in &to_restart {
-                self.machine_mut(*number).apply_role_change();
-                self.restart(*number).await;
-            }
+            let has_changed = self.change_roles().await;
             let leader = self.leader().and_then(|leader| self.store_of(leader));
             let has_members = leader.map(Store::members).is_some_and(|members| {
                 let voter_counts: Vec<usize> = members.voters.iter().map(BTreeSet::len).collect();
                 voter_counts == [n_voters] && members.learners.len() == n_learners
             });
-            if has_members && to_restart.is_empty() {
+            if has_members && !has_changed {
                 return;
             }
             assert!(
@@ -326,10 +319,54 @@ impl SimCluster {
         }
     }
 
-    /// Whether the machine needs a restart because it has become, or stopped being, a Raft member.
+    /// Runs a job that changes the roles of nodes, and carries out these changes meanwhile.
+    ///
+    /// # Panics
+    /// If the job does not succeed in time.
+    pub async fn run_role_change(&mut self, op: impl Into<OpRequest>) -> JobEnd {
+        let client = self.client();
+        let job = client.submit_one(op).await;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while !self.state().jobs[&job].status().is_final() {
+            assert!(Instant::now() < deadline, "job {job} does not end");
+            self.change_roles().await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        client.wait(job).await.expect_success()
+    }
+
+    /// Lets the running machines take the roles that they were told to. Returns whether any had to.
+    async fn change_roles(&mut self) -> bool {
+        let running = self.machines.iter().filter(|machine| !machine.is_down());
+        let pending = running.filter(|machine| machine.needs_role_change());
+        let pending: Vec<MachineNumber> = pending.map(|machine| machine.number).collect();
+        for machine in &pending {
+            self.change_role(*machine).await.expect("the machine takes its role");
+            self.machine(*machine).wait_for_leader().await;
+        }
+        !pending.is_empty()
+    }
+
+    /// Whether the machine was told to join or leave the Raft group, and has not done so yet.
     #[must_use]
-    pub fn needs_restart(&self, machine: MachineNumber) -> bool {
+    pub fn needs_role_change(&self, machine: MachineNumber) -> bool {
         self.machine(machine).needs_role_change()
+    }
+
+    /// Lets a running machine join or leave the Raft group if it was told to.
+    ///
+    /// # Errors
+    /// [`DaemonError`] if the change is incomplete. The machine must then be restarted.
+    pub async fn change_role(&mut self, machine: MachineNumber) -> Result<(), DaemonError> {
+        let environment = self.environment.clone();
+        self.machine_mut(machine).change_role(&environment).await?;
+        if let Some(watching) = self.monitor_tasks.remove(&machine) {
+            watching.abort();
+        }
+        if let Some(store) = self.machine(machine).store() {
+            self.monitor_tasks.insert(machine, self.monitor.follow(store));
+        }
+        Ok(())
     }
 
     async fn boot(

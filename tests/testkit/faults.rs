@@ -133,14 +133,4 @@ impl SimCluster {
             store.failure().is_some() || *store.leadership().borrow() == Leadership::Stopped
         })
     }
-
-    /// Applies a pending change of the machine's Raft membership, which takes effect at its next
-    /// start. Returns whether a change was pending.
-    pub fn apply_membership_change(&mut self, machine: MachineNumber) -> bool {
-        let must_change = self.machine(machine).needs_role_change();
-        if must_change {
-            self.machine_mut(machine).apply_role_change();
-        }
-        must_change
-    }
 }

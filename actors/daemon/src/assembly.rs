@@ -3,17 +3,18 @@
 //! The daemon passes in real parts and the simulation passes in simulated ones; the wiring is the
 //! same for both. The start order is: log, node actors (which re-adopt running guests before they
 //! answer requests), link, leadership. Shutdown runs in the reverse order. Files, certificates and
-//! sockets are the caller's responsibility.
+//! sockets are the caller's responsibility. A node joins and leaves the Raft group while it runs;
+//! that affects only the log and the actors that need it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_link::Link;
-use gantry_master::job::hosting::spawn_job_host;
+use gantry_master::job::hosting::{job_host_path, spawn_job_host};
 use gantry_master::{CertificateSigner, LockWaits, Master, MasterConfig, witness};
 use gantry_model::config::Node;
 use gantry_model::config::trust::RevocationList;
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{NodeUuid, Revision};
 use gantry_model::messages::{cluster_path, locks_path};
 use gantry_node::journal::Journal;
 use gantry_node::{NodeAgent, NodeConfig};
@@ -27,8 +28,9 @@ use crate::error::DaemonError;
 use crate::inspector::spawn_inspector;
 use crate::log_parts::LogParts;
 use crate::raft_transport;
-use crate::raft_transport::LinkRaftTransport;
+use crate::raft_transport::{LinkRaftTransport, raft_path};
 use crate::router::ClusterRouter;
+use crate::slot::Slot;
 
 /// How long actors may take to stop. Waiting longer gains little: a running node call is resumed
 /// after the restart, and the service manager kills the daemon after 90 s.
@@ -74,22 +76,53 @@ pub struct CandidateParts {
     pub signer: Arc<dyn CertificateSigner>,
 }
 
+/// The open log of a Raft member, and the state of the tasks that use it.
+pub struct RaftMember {
+    store: Store,
+    signer: Arc<dyn CertificateSigner>,
+    /// Stops the tasks. Each of them holds a receiver.
+    stop_tasks: watch::Sender<bool>,
+    /// Set when the leader is known.
+    leader_known: watch::Sender<bool>,
+}
+
+impl RaftMember {
+    /// `known_revision` is the last entry that the node has acted on.
+    async fn open(
+        system: &System,
+        parts: CandidateParts,
+        known_revision: Revision,
+    ) -> Result<Self, DaemonError> {
+        let CandidateParts { log, signer } = parts;
+        let transport = Arc::new(LinkRaftTransport::new(system.clone()));
+        let config = log.store_config(system.node().into(), system.platform(), transport);
+        let store = Store::open(StoreConfig { known_revision, ..config }).await;
+        Ok(Self {
+            store: store.map_err(DaemonError::context("open the log"))?,
+            signer,
+            stop_tasks: watch::Sender::new(false),
+            leader_known: watch::Sender::new(false),
+        })
+    }
+
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+}
+
 /// An assembled node.
 pub struct Assembly {
     system: System,
     router: Arc<ClusterRouter>,
-    store: Option<Store>,
-    signer: Option<Arc<dyn CertificateSigner>>,
+    member: Option<RaftMember>,
+    /// The store of `member`, for the parts that outlive a change of role.
+    store_slot: Slot<Store>,
     lock_waits: Arc<LockWaits>,
     node_agent: NodeAgent,
     leave: watch::Sender<bool>,
     /// The master according to the last `FollowMaster` message.
     announced_master: watch::Receiver<NodeUuid>,
-    stop_leading: watch::Sender<bool>,
-    /// Set when the leader is known.
-    leader_known: watch::Sender<bool>,
-    /// Set when the task that follows the Raft leadership has exited.
-    ended: watch::Receiver<bool>,
 }
 
 impl Assembly {
@@ -102,71 +135,112 @@ impl Assembly {
     pub async fn start(parts: NodeParts) -> Result<Self, DaemonError> {
         let NodeParts { platform, node, boot, master, candidate, node_config, leave, revocations } =
             parts;
-        let system = System::new(platform.clone(), SystemConfig { node: node.into(), boot });
+        let system = System::new(platform, SystemConfig { node: node.into(), boot });
         let journal = NodeAgent::open_journal(&system, &node_config).await;
         let journal = journal.map_err(DaemonError::context("open the journal"))?;
-        let (store, signer) = match candidate {
-            Some(CandidateParts { log, signer }) => {
-                let transport = Arc::new(LinkRaftTransport::new(system.clone()));
+        let member = match candidate {
+            Some(parts) => {
                 let known_revision =
                     journal.revision().map_err(DaemonError::context("read the journal"))?;
-                let config =
-                    StoreConfig { known_revision, ..log.store_config(node, &platform, transport) };
-                let store =
-                    Store::open(config).await.map_err(DaemonError::context("open the log"))?;
-                (Some(store), Some(signer))
+                Some(RaftMember::open(&system, parts, known_revision).await?)
             }
-            None => (None, None),
+            None => None,
         };
-        let router = ClusterRouter::new(node, store.clone(), *master.borrow(), revocations);
-        if store.is_none() {
-            let task = follow_announced_master(router.clone(), master.subscribe());
-            drop(system.spawn_task(task));
-        }
+        let store_slot = Slot::new(member.as_ref().map(|member| member.store.clone()));
+        let router = ClusterRouter::new(node, store_slot.clone(), *master.borrow(), revocations);
+        drop(system.spawn_task(follow_announced_master(router.clone(), master.subscribe())));
         system.set_router(router.clone());
         let node_agent = match start_actors(&system, &router, node_config, journal).await {
             Ok(node_side) => node_side,
             Err(error) => {
                 // Actors and tasks keep the log open, and the next attempt must reopen it.
                 system.shutdown(STOP_GRACE).await;
-                if let Some(store) = store {
-                    store.abort();
+                if let Some(member) = member {
+                    member.store.abort();
                 }
                 return Err(error);
             }
         };
-        let leader_known = watch::Sender::new(store.is_none());
-        let (stop_leading, _) = watch::channel(false);
-        // No task follows the leadership yet.
-        let (_, ended) = watch::channel(true);
-        let lock_waits = Arc::default();
         Ok(Self {
             system,
             router,
-            store,
-            signer,
-            lock_waits,
+            member,
+            store_slot,
+            lock_waits: Arc::default(),
             node_agent,
             leave,
             announced_master: master.subscribe(),
-            stop_leading,
-            leader_known,
-            ended,
         })
     }
 
     /// Attaches the link. A Raft member also starts the task that follows the leadership.
     pub fn connect(&mut self, link: Arc<dyn Link>) {
         self.router.set_link(&link);
-        self.system.attach(link.clone());
+        self.system.attach(link);
         if let Err(error) = self.node_agent.connect() {
             tracing::warn!(error = %ErrorChain(&error), "this node cannot accept live migrations");
         }
-        let (Some(store), Some(signer)) = (&self.store, self.signer.take()) else { return };
-        drop(self.system.spawn_task(track_node_addresses(link, store.clone())));
+        self.spawn_member_tasks();
+    }
+
+    /// Opens an empty log for a running node that becomes a Raft member. No other node can reach
+    /// it until [`Assembly::join_raft`], so the caller can first record that it is in use.
+    ///
+    /// # Errors
+    /// [`DaemonError::Component`] if the log cannot be opened or is not empty.
+    pub async fn open_new_log(&self, parts: CandidateParts) -> Result<RaftMember, DaemonError> {
+        // An empty log is partial: it does not vote until it has all committed entries.
+        let member = RaftMember::open(&self.system, parts, Revision(0)).await?;
+        if member.store.is_initialised() {
+            member.store.abort();
+            return Err(DaemonError::context("open a new log")("there is an older one"));
+        }
+        Ok(member)
+    }
+
+    /// Makes a connected node a Raft member, which the leader can then add as a learner.
+    ///
+    /// # Errors
+    /// [`DaemonError::Component`] if an actor cannot start. The node must then be stopped.
+    pub fn join_raft(&mut self, member: RaftMember) -> Result<(), DaemonError> {
+        let store = &self.member.insert(member).store;
+        self.store_slot.set(Some(store.clone()));
+        raft_transport::spawn_receiver(&self.system, store)?;
+        self.spawn_member_tasks();
+        Ok(())
+    }
+
+    /// Stops the actors that need the log, and closes it. The master takes back the jobs that ran
+    /// here. The caller must discard the log before the node becomes a Raft member again.
+    ///
+    /// # Errors
+    /// [`DaemonError::Component`] if an actor or the log does not stop. The node must then be
+    /// stopped.
+    pub async fn leave_raft(&mut self) -> Result<(), DaemonError> {
+        let Some(member) = &self.member else { return Ok(()) };
+        for path in [raft_path(), job_host_path()] {
+            if !self.system.stop_and_wait(&path, STOP_GRACE).await {
+                let reason = format!("{path} did not stop in time");
+                return Err(DaemonError::context("stop the actors of the log")(reason));
+            }
+        }
+        stop_tasks(&member.stop_tasks).await?;
+        self.store_slot.set(None);
+        self.router.set_master(Some(*self.announced_master.borrow()));
+        member.store.shutdown().await.map_err(DaemonError::context("close the log"))?;
+        self.member = None;
+        Ok(())
+    }
+
+    /// On a connected Raft member, starts to follow the leadership and to run jobs for the master.
+    fn spawn_member_tasks(&self) {
+        let (Some(member), Some(link)) = (&self.member, self.system.link()) else { return };
+        let store = &member.store;
+        let addresses = track_node_addresses(link, store.clone());
+        drop(self.system.spawn_task(run_until_set(member.stop_tasks.subscribe(), addresses)));
         let config = MasterConfig {
             node: store.node(),
-            signer,
+            signer: Arc::clone(&member.signer),
             lock_waits: Arc::clone(&self.lock_waits),
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
             vcs_version: option_env!("GANTRY_VCS_VERSION").unwrap_or_default().to_owned(),
@@ -180,22 +254,17 @@ impl Assembly {
             config,
             router: self.router.clone(),
             leave: self.leave.clone(),
-            leader_known: self.leader_known.clone(),
+            leader_known: member.leader_known.clone(),
             announced_master: self.announced_master.clone(),
         };
-        let (ended_tx, ended) = watch::channel(false);
-        self.ended = ended;
-        let stop = self.stop_leading.subscribe();
-        self.system.spawn_task(async move {
-            leader.run(stop).await;
-            ended_tx.send_replace(true);
-        });
+        drop(self.system.spawn_task(leader.run(member.stop_tasks.subscribe())));
     }
 
     /// Waits a few seconds until the leader is known, so that requests to this node do not have to
     /// wait. Returns `false` on timeout.
     pub async fn wait_for_leader(&self) -> bool {
-        let mut settled = self.leader_known.subscribe();
+        let Some(member) = &self.member else { return true };
+        let mut settled = member.leader_known.subscribe();
         tokio::time::timeout(LEADER_TIMEOUT, wait_until_set(&mut settled)).await.is_ok()
     }
 
@@ -213,7 +282,12 @@ impl Assembly {
     /// The Raft store; `None` unless this node is a Raft member.
     #[must_use]
     pub fn store(&self) -> Option<&Store> {
-        self.store.as_ref()
+        self.member.as_ref().map(RaftMember::store)
+    }
+
+    /// Like [`Assembly::store`], but follows later changes of the node's role.
+    pub(crate) fn store_slot(&self) -> Slot<Store> {
+        self.store_slot.clone()
     }
 
     /// How long jobs have waited for locks while this node was the master.
@@ -226,23 +300,19 @@ impl Assembly {
     ///
     /// # Errors
     /// [`DaemonError::Component`] if the log cannot be closed.
-    pub async fn stop(mut self) -> Result<(), DaemonError> {
-        self.stop_leading.send_replace(true);
-        let ended = wait_until_set(&mut self.ended);
-        if tokio::time::timeout(STOP_GRACE * 2, ended).await.is_err() {
-            tracing::warn!("the master role was not released in time");
-        }
-        if let Some(store) = &self.store {
-            self.node_agent.record_revision(store.snapshot().revision).await;
+    pub async fn stop(self) -> Result<(), DaemonError> {
+        if let Some(member) = &self.member {
+            if stop_tasks(&member.stop_tasks).await.is_err() {
+                tracing::warn!("the master role was not released in time");
+            }
+            self.node_agent.record_revision(member.store.snapshot().revision).await;
         }
         self.node_agent.shutdown(STOP_GRACE).await;
         if !self.system.shutdown(STOP_GRACE).await {
             tracing::warn!("some actors did not stop in time");
         }
-        match self.store {
-            Some(store) => store.shutdown().await.map_err(DaemonError::context("close the log")),
-            None => Ok(()),
-        }
+        let Some(member) = self.member else { return Ok(()) };
+        member.store.shutdown().await.map_err(DaemonError::context("close the log"))
     }
 }
 
@@ -260,13 +330,15 @@ async fn start_actors(
     started.map_err(DaemonError::context("start the actors of the node"))
 }
 
-/// Routes to whichever master was last announced, on a node that is not a Raft member.
+/// Routes to whichever master was last announced, while the node is not a Raft member.
 async fn follow_announced_master(
     router: Arc<ClusterRouter>,
     mut master: watch::Receiver<NodeUuid>,
 ) {
     while master.changed().await.is_ok() {
-        router.set_master(Some(*master.borrow_and_update()));
+        if router.store().is_none() {
+            router.set_master(Some(*master.borrow_and_update()));
+        }
     }
 }
 
@@ -304,6 +376,22 @@ async fn track_node_addresses(link: Arc<dyn Link>, store: Store) {
 /// Waits until the flag is set or all senders are dropped.
 pub(crate) async fn wait_until_set(flag: &mut watch::Receiver<bool>) {
     drop(flag.wait_for(|set| *set).await);
+}
+
+/// Runs a task until it ends or the flag is set.
+pub(crate) async fn run_until_set(mut flag: watch::Receiver<bool>, task: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = wait_until_set(&mut flag) => {}
+        () = task => {}
+    }
+}
+
+/// Sets a flag, and waits until the tasks that hold its receivers have ended.
+pub(crate) async fn stop_tasks(flag: &watch::Sender<bool>) -> Result<(), DaemonError> {
+    flag.send_replace(true);
+    let ended = tokio::time::timeout(STOP_GRACE * 2, flag.closed()).await;
+    ended.map_err(DaemonError::context("stop the tasks of a Raft member"))
 }
 
 /// Waits until an actor that the master needs has failed permanently.

@@ -36,6 +36,7 @@ use uuid::Uuid;
 
 use crate::renewal::{CheckOutcome, RenewalDue, Renewer};
 use crate::signer::Keyring;
+use crate::slot::Slot;
 
 /// How long the master may take to answer. Signing takes a millisecond; the rest allows for a
 /// takeover. A lower value fails renewals during a leader change; a higher one makes a node call
@@ -54,7 +55,7 @@ pub(crate) struct Certificates {
     dir: IdentityDir,
     cluster: LinkCluster,
     node: Uuid,
-    /// The role of the node's own certificate.
+    /// The node's role at its start. It selects the file, which is the same for both roles.
     role: Role,
     platform: Platform,
     /// Expiry of the node's own certificate, as last loaded.
@@ -264,7 +265,12 @@ impl Certificates {
                 tracing::info!(kind = ?stored.kind, ?due, "renewing a certificate");
                 self.renew_one(stored.kind).await?;
                 if let (RenewalDue::Revoked, Some(network)) = (due, self.network.get()) {
-                    network.link.close_sessions_with_old_certificate();
+                    // Clients send changes only to a candidate whose certificate is valid.
+                    if self.is_candidate() {
+                        network.link.close_sessions_with_old_certificate();
+                    } else {
+                        network.link.close_node_sessions_with_old_certificate();
+                    }
                 }
                 // Request the next certificate over a connection that uses the new one.
                 return Ok(CheckOutcome::Changed);
@@ -289,12 +295,30 @@ impl Certificates {
         Ok(())
     }
 
-    /// Requests a node certificate for another role, to be used after the next restart.
+    /// Requests a node certificate for another role, and stores it for
+    /// [`Self::present_to_nodes`].
     pub(crate) async fn request_certificate_for_role(
         self: &Arc<Self>,
         role: Role,
     ) -> Result<(), Fault> {
         self.request_certificate(CertificateKind::Own, &[role]).await
+    }
+
+    /// Switches to the stored certificate, and reopens the connections to nodes that have seen an
+    /// older one, because they grant only the rights of its role.
+    pub(crate) async fn present_to_nodes(self: &Arc<Self>) -> Result<(), Fault> {
+        let _changing = self.change_lock.lock().await;
+        self.reload_link_identity().await?;
+        if let Some(network) = self.network.get() {
+            network.link.close_node_sessions_with_old_certificate();
+        }
+        Ok(())
+    }
+
+    /// Stops trusting a retiring CA from the next reload on. Without the log, this node would not
+    /// learn when that CA is removed.
+    pub(crate) fn forget_retiring_authority(&self) {
+        *self.retiring.lock() = None;
     }
 
     async fn renew_one(self: &Arc<Self>, kind: CertificateKind) -> Result<(), Fault> {
@@ -483,14 +507,15 @@ fn identity_fault(attempted: &str, error: &IdentityError) -> Fault {
 pub(crate) struct NodeRenewer {
     pub(crate) certificates: Arc<Certificates>,
     /// The keyring and the store, with which a master candidate can sign its own certificate.
-    pub(crate) own_authority: Option<(Arc<Keyring>, Store)>,
+    pub(crate) keyring: Slot<Arc<Keyring>>,
+    pub(crate) store: Slot<Store>,
 }
 
 impl Renewer for NodeRenewer {
     fn check(&self) -> BoxFuture<'_, Result<CheckOutcome, Fault>> {
         async {
-            let authority =
-                self.own_authority.as_ref().filter(|_| self.remaining_lifetime().is_zero());
+            let is_expired = self.remaining_lifetime().is_zero();
+            let authority = self.keyring.get().zip(self.store.get()).filter(|_| is_expired);
             if let Some((keyring, store)) = authority
                 && self
                     .certificates

@@ -23,13 +23,15 @@ mod metrics;
 mod raft_transport;
 pub mod recovery;
 mod renewal;
+mod role_change;
 mod router;
 mod running;
 pub mod service;
 mod signer;
+mod slot;
 mod state_dir;
 
-pub use assembly::{Assembly, CandidateParts, NodeParts};
+pub use assembly::{Assembly, CandidateParts, NodeParts, RaftMember};
 pub use error::DaemonError;
 pub use gantry_model::HAS_TEST_FEATURES;
 pub use init::{InitOptions, init};

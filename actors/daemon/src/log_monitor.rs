@@ -17,7 +17,6 @@ use gantry_wire::ErrorChain;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::assembly::Assembly;
 use crate::state_dir::{NodeFile, StateDir};
 
 /// Reserved disk space, enough for a thousand jobs. Less would be used up before an operator
@@ -92,22 +91,9 @@ async fn run_on_pool(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> 
     run_blocking(pool, work).await.map_err(io::Error::other)?
 }
 
-/// Monitors the log if the node has one. Sets `restart` when the node must restart. The returned
-/// flag is set when the process must exit.
-pub(crate) fn spawn_monitor(
-    assembly: &Assembly,
-    state_dir: StateDir,
-    restart: watch::Sender<bool>,
-) -> watch::Receiver<bool> {
-    let (failed_tx, failed) = watch::channel(false);
-    if let Some(store) = assembly.store() {
-        let monitor = monitor_log(store.clone(), state_dir, restart, failed_tx);
-        drop(assembly.system().spawn_task(monitor));
-    }
-    failed
-}
-
-async fn monitor_log(
+/// Monitors the log. Sets `restart` when the node must restart, and `failed` when the process must
+/// exit.
+pub(crate) async fn monitor_log(
     store: Store,
     state_dir: StateDir,
     restart: watch::Sender<bool>,

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::certificates::Certificates;
 use crate::signer::Keyring;
+use crate::slot::Slot;
 use crate::state_dir::{NodeFile, StateDir, StateDirError};
 
 /// A real node's membership. To leave, it moves the identity aside; the rest of the state is moved
@@ -30,9 +31,11 @@ pub(crate) struct NodeMembership {
     pub(crate) master: watch::Sender<NodeUuid>,
     /// The revocation list from the same message.
     pub(crate) revocations: watch::Sender<RevocationList>,
-    /// Present if the node is a Raft member in this run.
-    pub(crate) keyring: Option<Arc<Keyring>>,
-    /// Set when the node must restart because its Raft membership or its cluster has changed.
+    /// Present while the node is a Raft member.
+    pub(crate) keyring: Slot<Arc<Keyring>>,
+    /// Set when the files name a new role, and cleared when the node has taken it.
+    pub(crate) role_change: watch::Sender<bool>,
+    /// Set when the node must restart because its cluster has changed or its log has stopped.
     pub(crate) restart: watch::Sender<bool>,
     /// The token of the cluster that the node joins before it starts again.
     pub(crate) next_cluster: watch::Sender<Option<JoinToken>>,
@@ -41,7 +44,7 @@ pub(crate) struct NodeMembership {
 }
 
 impl NodeMembership {
-    /// The node sets `leave` when it has left the cluster, and `change` when it must restart.
+    /// The node sets `leave` when it has left the cluster, and `restart` when it must restart.
     pub(crate) fn new(
         state_dir: &StateDir,
         file: &NodeFile,
@@ -57,20 +60,27 @@ impl NodeMembership {
             certificates,
             master: watch::Sender::new(file.master),
             revocations: watch::Sender::new(file.revocations.clone()),
-            keyring,
+            keyring: Slot::new(keyring),
+            role_change: watch::Sender::new(false),
             restart,
             next_cluster: watch::Sender::new(None),
             change_lock: tokio::sync::Mutex::default(),
         }
     }
 
-    /// The node's Raft membership and cluster key in this run, as reported to the master.
+    fn is_changing(&self) -> bool {
+        *self.role_change.borrow() || *self.restart.borrow()
+    }
+
+    /// The node's current Raft membership and cluster key, as reported to the master.
     fn log_status(&self) -> MembershipStatus {
-        let keyring = self.keyring.as_ref();
+        // Read the flag first: once it is cleared, the keyring belongs to the new role.
+        let is_changing = self.is_changing();
+        let keyring = self.keyring.get();
         MembershipStatus {
             is_raft_member: keyring.is_some(),
             key: keyring.and_then(|keys| keys.newest_generation()),
-            is_restarting: *self.restart.borrow(),
+            is_changing,
         }
     }
 
@@ -98,7 +108,7 @@ impl NodeMembership {
             self.state_dir.save_node(&file).map_err(failed)?;
             self.revocations.send_replace(file.revocations.clone());
             // A Raft member gets revocations from the log, which may be more recent.
-            if self.keyring.is_none() {
+            if self.keyring.get().is_none() {
                 self.certificates.set_revoked(&file.revocations.revoked);
             }
         }
@@ -109,29 +119,31 @@ impl NodeMembership {
             self.certificates.check_now.notify_one();
         }
         self.master.send_if_modified(|known| std::mem::replace(known, master) != master);
+        // One change ends before the next begins, so that a log is never reused after a demotion.
+        if self.is_changing() {
+            return Ok(self.log_status());
+        }
         // A node that was marked offline may still have a certificate for a lesser role.
         let is_certified = !is_raft_member || self.certificates.is_candidate();
         if file.holds_log == is_raft_member && is_certified {
             return Ok(self.log_status());
         }
-        // Get the certificate first: a member that its peers do not accept would be useless.
-        let role = if is_raft_member { Role::Candidate } else { Role::Node };
-        match self.certificates.request_certificate_for_role(role).await {
-            Ok(()) => {}
+        if is_raft_member {
+            // Get the certificate first: a member that its peers do not accept would be useless.
+            self.certificates.request_certificate_for_role(Role::Candidate).await?;
+        } else if self.certificates.is_candidate()
+            && let Err(fault) = self.certificates.request_certificate_for_role(Role::Node).await
+        {
             // A demoted node may still be following a former master. Its old certificate works
             // until it is renewed.
-            Err(fault) if !is_raft_member => {
-                tracing::warn!(fault = fault.one_line(), "the old certificate is kept for now");
-            }
-            Err(fault) => return Err(fault),
+            tracing::warn!(fault = fault.one_line(), "the old certificate is kept for now");
         }
         if file.holds_log != is_raft_member {
             file.holds_log = is_raft_member;
             file.log_in_use = false;
             self.state_dir.save_node(&file).map_err(failed)?;
         }
-        tracing::info!(is_raft_member, "this node's role has changed; restarting its actors");
-        self.restart.send_replace(true);
+        self.role_change.send_replace(true);
         Ok(self.log_status())
     }
 }

@@ -13,7 +13,7 @@ use gantry_wire::{ActorPath, AskError};
 use crate::error::DaemonError;
 use crate::router::is_revoked;
 
-fn raft_path() -> ActorPath {
+pub(crate) fn raft_path() -> ActorPath {
     ActorPath::new("/raft").expect("a valid path")
 }
 

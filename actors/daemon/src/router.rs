@@ -13,14 +13,16 @@ use gantry_wire::{ActorPath, Role};
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
+use crate::slot::Slot;
+
 /// Maximum number of master candidates named in a message; enough to find one that is up.
 const CANDIDATE_NAMES_MAX: usize = 3;
 
 /// The [`Router`] of a cluster node.
 pub(crate) struct ClusterRouter {
     own_node: NodeUuid,
-    /// `None` unless this node is a Raft member.
-    store: Option<Store>,
+    /// Empty unless this node is a Raft member.
+    store: Slot<Store>,
     master: RwLock<Option<NodeUuid>>,
     /// The revocation list from the master. Used only if there is no store.
     revocations: watch::Receiver<RevocationList>,
@@ -35,7 +37,7 @@ pub(crate) struct ClusterRouter {
 impl ClusterRouter {
     pub(crate) fn new(
         own_node: NodeUuid,
-        store: Option<Store>,
+        store: Slot<Store>,
         master: NodeUuid,
         revocations: watch::Receiver<RevocationList>,
     ) -> Arc<Self> {
@@ -61,7 +63,7 @@ impl ClusterRouter {
 
     /// The Raft store; `None` unless this node is a Raft member.
     pub(crate) fn store(&self) -> Option<Store> {
-        self.store.clone()
+        self.store.get()
     }
 
     /// The current master; `None` if it is unknown.
@@ -71,7 +73,7 @@ impl ClusterRouter {
 
     /// Explains to the user why no master is available.
     fn no_master_reason(&self) -> String {
-        let Some(store) = &self.store else { return "no connection to the master".to_owned() };
+        let Some(store) = self.store() else { return "no connection to the master".to_owned() };
         let voters: BTreeSet<NodeUuid> = store.members().voters.into_iter().flatten().collect();
         if voters.is_empty() {
             return "this node has no copy of the log yet, and the master has not contacted it"
@@ -114,7 +116,7 @@ impl ClusterRouter {
             if !was_reached {
                 *self.connected_master.write() = Some(master);
             }
-        } else if (was_reached || self.store.is_some()) && from.is_some() {
+        } else if (was_reached || self.store().is_some()) && from.is_some() {
             // The master connects to the Raft members, so they need not dial it.
             return Location::Unknown(self.no_master_reason());
         }
@@ -137,7 +139,7 @@ impl ClusterRouter {
         if from.is_some_and(|peer| peer.role == Role::Candidate) {
             return Location::Here;
         }
-        let Some(store) = &self.store else { return self.locate_master(from) };
+        let Some(store) = self.store() else { return self.locate_master(from) };
         let uuid: Option<InstanceUuid> = path.segments().nth(1).and_then(|id| id.parse().ok());
         let state = store.snapshot();
         if state.divergence().is_some() {
@@ -173,14 +175,17 @@ fn is_master_path(path: &ActorPath) -> bool {
 impl Router for ClusterRouter {
     /// A master without its lease may be partitioned and stale, so it must not answer peers.
     fn rejection_reason(&self, path: &ActorPath, _from: &Peer) -> Option<String> {
-        let store = self.store.as_ref().filter(|_| is_master_path(path))?;
+        if !is_master_path(path) {
+            return None;
+        }
+        let store = self.store()?;
         (!store.holds_lease()).then(|| self.no_master_reason())
     }
 
     /// The master takes a node's role from the current configuration. Other nodes may not know a
     /// newly added node yet, so they rely on revocations.
     fn current_role(&self, path: &ActorPath, from: &Peer) -> Role {
-        let Some(store) = &self.store else {
+        let Some(store) = self.store() else {
             return effective_role_without_log(&self.revocations.borrow(), from);
         };
         // Raft checks the sender itself, and its reply tells a node that its log is outdated.
@@ -211,15 +216,18 @@ impl Router for ClusterRouter {
         }
     }
 
-    /// An instance's former primary keeps its actor for a while. Only Raft members can detect this.
+    /// An instance's former primary keeps its actor for a while. Only Raft members can detect this,
+    /// and only if their log names them: before that, they are still replaying its old entries.
     fn has_moved(&self, path: &ActorPath, from: &Peer) -> bool {
         path.kind() == "instance"
-            && self.store.is_some()
-            && matches!(self.locate_instance(path, Some(from)), Location::Node(_))
+            && self.store().is_some_and(|store| {
+                matches!(self.locate_instance(path, Some(from)), Location::Node(_))
+                    && store.members().contains(self.own_node)
+            })
     }
 
     fn admin_entry_nodes(&self) -> String {
-        let Some(store) = &self.store else { return "a master candidate".to_owned() };
+        let Some(store) = self.store() else { return "a master candidate".to_owned() };
         let state = store.snapshot();
         let candidates = state.nodes.values().filter(|node| node.role() == NodeRole::Candidate);
         let names: Vec<&str> =

@@ -12,16 +12,15 @@ use gantry_link::identity::{ClusterUuid as LinkCluster, JoinToken};
 use gantry_link::local::LocalListener;
 use gantry_link::quic::{PeerLimits, QuicConfig, QuicLink};
 use gantry_link::{Link, PeerEvent};
-use gantry_master::witness;
 use gantry_node::NodeConfig;
 use gantry_runtime::{Platform, RealConfig, System};
 use gantry_storage::SharedMarker;
-use gantry_store::{Leadership, Store};
 use gantry_wire::{BootId, ErrorChain, Role};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 use crate::assembly::{Assembly, CandidateParts, NodeParts, wait_until_set};
+use crate::backends;
 use crate::certificates::{Certificates, NodeRenewer};
 use crate::error::DaemonError;
 use crate::failpoints::CrashPoint;
@@ -30,20 +29,17 @@ use crate::log_parts::LogParts;
 use crate::membership::NodeMembership;
 use crate::metrics::{MetricsServer, Sources};
 use crate::renewal::run_renewal;
+use crate::role_change::{RoleChanger, open_keyring};
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
-use crate::{backends, log_monitor, logging};
 
 /// How long a node keeps answering after it has left or the cluster was destroyed, so that the
 /// client that waits for the job sees it finish.
 const LEAVE_GRACE: Duration = Duration::from_secs(2);
 
-/// How long a node keeps answering before it restarts for a role change, so that its reply reaches
-/// the leader. With a lower value the leader has to ask again; a higher one delays the change.
+/// How long a node keeps answering before it restarts, so that its reply reaches the master that
+/// has sent it to another cluster. With a lower value the reply is lost; a higher one delays it.
 const RESTART_GRACE: Duration = Duration::from_millis(200);
-
-/// Delay before a Raft member that lacks the cluster key requests it again.
-const KEY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Options for starting a node.
 #[derive(Clone, Debug)]
@@ -77,7 +73,7 @@ pub enum NodeExit {
     Stopped,
     /// It left its cluster, or the cluster was destroyed.
     Left,
-    /// Its role or cluster has changed, and the caller must start it again.
+    /// Its cluster has changed or its log must be reopened, and the caller must start it again.
     Changed,
 }
 
@@ -88,6 +84,8 @@ pub struct RunningNode {
     serving: ServingParts,
     left: watch::Receiver<bool>,
     restart_requested: watch::Receiver<bool>,
+    role_change_requested: watch::Receiver<bool>,
+    role_changer: RoleChanger,
     next_cluster: watch::Receiver<Option<JoinToken>>,
     lock: FileLock,
 }
@@ -115,7 +113,7 @@ struct StartingNode {
     crash_at: Option<CrashPoint>,
     platform: Platform,
     boot: BootId,
-    restart: watch::Sender<bool>,
+    role_changer: RoleChanger,
 }
 
 impl StartingNode {
@@ -123,23 +121,22 @@ impl StartingNode {
     async fn connect(
         &self,
         assembly: &mut Assembly,
-        certificates: &Arc<Certificates>,
-        keyring: Option<Arc<Keyring>>,
+        membership: &NodeMembership,
     ) -> Result<ServingParts, DaemonError> {
         let Self { state_dir, platform, boot, .. } = self;
+        let certificates = &membership.certificates;
         let file = mark_log_and_journal_in_use(state_dir, self.file.clone())?;
         if let (Some(crash_at), Some(store)) = (self.crash_at, assembly.store()) {
             crash_at.install(store);
         }
-        let log_failed =
-            log_monitor::spawn_monitor(assembly, state_dir.clone(), self.restart.clone());
+        let log_failed = self.role_changer.watch_log_failure();
         let system = assembly.system();
         let link = start_link(state_dir, &file, certificates, system, *boot, self.listen).await?;
         certificates.connect(assembly.system().clone(), link.clone());
         certificates.set_revoked(&file.revocations.revoked);
         assembly.connect(link.clone());
-        let stop_renewal =
-            spawn_certificate_tasks(certificates, keyring, assembly, &link, platform);
+        self.role_changer.spawn_member_tasks(assembly);
+        let stop_renewal = spawn_certificate_tasks(membership, assembly, &link, platform);
         let bound = reachable_address(link.local_addr(), &file).await?;
         let node = &file.name;
         let cluster = &file.cluster_name;
@@ -185,14 +182,15 @@ impl RunningNode {
         let (restart, restart_requested) = watch::channel(false);
         let keyring = load_keys(&state_dir, &file, &platform)?;
         let certificates = load_certificates(&state_dir, &file, &platform)?;
-        let membership = NodeMembership::new(
+        let membership = Arc::new(NodeMembership::new(
             &state_dir,
             &file,
-            certificates.clone(),
+            certificates,
             keyring.clone(),
             leave.clone(),
-            restart.clone(),
-        );
+            restart,
+        ));
+        let role_change_requested = membership.role_change.subscribe();
         let next_cluster = membership.next_cluster.subscribe();
         let log = LogParts::real(state_dir.log_dir(), file.log_in_use);
         let parts = NodeParts {
@@ -201,8 +199,8 @@ impl RunningNode {
             boot,
             master: membership.master.clone(),
             revocations: membership.revocations.subscribe(),
-            candidate: keyring.clone().map(|signer| CandidateParts { log, signer }),
-            node_config: node_config(&state_dir, &file, crash_at, membership)?,
+            candidate: keyring.map(|signer| CandidateParts { log, signer }),
+            node_config: node_config(&state_dir, &file, crash_at, Arc::clone(&membership))?,
             leave,
         };
         let starting = StartingNode {
@@ -214,18 +212,20 @@ impl RunningNode {
             crash_at,
             platform,
             boot,
-            restart,
+            role_changer: RoleChanger::new(Arc::clone(&membership), crash_at),
         };
         let mut assembly = Assembly::start(parts).await?;
-        match starting.connect(&mut assembly, &certificates, keyring).await {
+        match starting.connect(&mut assembly, &membership).await {
             Ok(serving) => {
-                let StartingNode { state_dir, .. } = starting;
+                let StartingNode { state_dir, role_changer, .. } = starting;
                 Ok(Self {
                     state_dir,
                     assembly,
                     serving,
                     left,
                     restart_requested,
+                    role_change_requested,
+                    role_changer,
                     next_cluster,
                     lock,
                 })
@@ -268,7 +268,7 @@ impl RunningNode {
     }
 
     /// Runs until `stop` completes, the node leaves its cluster or it must restart, and then shuts
-    /// the node down cleanly.
+    /// the node down cleanly. The node changes its role only while this runs.
     ///
     /// # Errors
     /// - [`DaemonError::LogStopped`] if the log has stopped because of a bug.
@@ -278,16 +278,28 @@ impl RunningNode {
         mut self,
         stop: impl Future<Output = ()> + Send,
     ) -> Result<NodeExit, DaemonError> {
-        let exit = tokio::select! {
-            biased;
-            () = stop => NodeExit::Stopped,
-            () = wait_until_set(&mut self.left) => NodeExit::Left,
-            () = wait_until_set(&mut self.restart_requested) => NodeExit::Changed,
-            () = wait_for_flag(&mut self.serving.log_failed) => {
-                let node = self.serving.file.name.clone();
-                // The node is in an unknown state. Guests keep running without it.
-                self.stop(NodeExit::Stopped).await?;
-                return Err(DaemonError::LogStopped { node });
+        let mut stop = std::pin::pin!(stop);
+        let exit = loop {
+            tokio::select! {
+                biased;
+                () = &mut stop => break NodeExit::Stopped,
+                () = wait_until_set(&mut self.left) => break NodeExit::Left,
+                () = wait_until_set(&mut self.restart_requested) => break NodeExit::Changed,
+                () = wait_for_flag(&mut self.serving.log_failed) => {
+                    let node = self.serving.file.name.clone();
+                    // The node is in an unknown state. Guests keep running without it.
+                    self.stop(NodeExit::Stopped).await?;
+                    return Err(DaemonError::LogStopped { node });
+                }
+                () = wait_until_set(&mut self.role_change_requested) => {}
+            }
+            match self.role_changer.apply(&mut self.assembly).await {
+                Ok(file) => self.serving.file = file,
+                Err(error) => {
+                    let error = ErrorChain(&error);
+                    tracing::error!(%error, "could not change the role; the node restarts for it");
+                    break NodeExit::Changed;
+                }
             }
         };
         match exit {
@@ -301,6 +313,7 @@ impl RunningNode {
     async fn stop(self, exit: NodeExit) -> Result<NodeExit, DaemonError> {
         tracing::info!(node = %self.serving.file.name, ?exit, "node is stopping");
         self.serving.stop_renewal.send_replace(true);
+        self.role_changer.stop();
         drop(self.serving.metrics);
         let is_destroyed = self.assembly.store().is_some_and(|store| store.snapshot().destroyed);
         self.assembly.stop().await?;
@@ -366,7 +379,7 @@ fn start_metrics_server(
 ) -> Result<MetricsServer, DaemonError> {
     let sources = Sources {
         system: assembly.system().clone(),
-        store: assembly.store().cloned(),
+        store: assembly.store_slot(),
         lock_waits: Arc::clone(assembly.lock_waits()),
         node_name: file.name.to_string(),
         cluster_name: file.cluster_name.to_string(),
@@ -378,14 +391,14 @@ fn node_config(
     state_dir: &StateDir,
     file: &NodeFile,
     crash_at: Option<CrashPoint>,
-    membership: NodeMembership,
+    membership: Arc<NodeMembership>,
 ) -> Result<NodeConfig, DaemonError> {
     let config = NodeConfig::new(
         file.name.clone(),
         state_dir.path(),
         backends::build_hypervisor_registry(state_dir, file)?,
         backends::build_storage_registry(state_dir, file)?,
-        Arc::new(membership),
+        membership,
     );
     Ok(NodeConfig { crash_points: CrashPoint::node_call_crash_points(crash_at), ..config })
 }
@@ -401,94 +414,27 @@ fn load_certificates(
     Ok(Certificates::new(dir, cluster, file.node.0, role, platform.clone()))
 }
 
-/// Spawns the tasks that renew certificates and, on a Raft member, track the CAs and the cluster
-/// key. Setting the returned flag stops them.
+/// Spawns the tasks that renew certificates. Setting the returned flag stops them.
 fn spawn_certificate_tasks(
-    certificates: &Arc<Certificates>,
-    keyring: Option<Arc<Keyring>>,
+    membership: &NodeMembership,
     assembly: &Assembly,
     link: &Arc<QuicLink>,
     platform: &Platform,
 ) -> watch::Sender<bool> {
     let (stop_tx, stop) = watch::channel(false);
-    let own_authority = keyring.clone().zip(assembly.store().cloned());
-    if let (Some(store), Some(keyring)) = (assembly.store(), keyring) {
-        let trust_task = follow_trust(certificates.clone(), store.clone(), stop.clone());
-        drop(assembly.system().spawn_task(trust_task));
-        let key_task =
-            track_cluster_key(certificates.clone(), keyring, store.clone(), stop.clone());
-        drop(assembly.system().spawn_task(key_task));
-    }
+    let certificates = &membership.certificates;
     let connect_task = check_on_connect(link.events(), certificates.clone(), stop.clone());
     drop(assembly.system().spawn_task(connect_task));
-    let renewer = NodeRenewer { certificates: certificates.clone(), own_authority };
+    let renewer = NodeRenewer {
+        certificates: certificates.clone(),
+        keyring: membership.keyring.clone(),
+        store: assembly.store_slot(),
+    };
     let platform = platform.clone();
     drop(assembly.system().spawn_task(async move {
         run_renewal(&renewer, &platform, &renewer.certificates.check_now, stop).await;
     }));
     stop_tx
-}
-
-/// Applies changes of the replicated trust settings as soon as they are committed.
-async fn follow_trust(
-    certificates: Arc<Certificates>,
-    store: Store,
-    mut stop: watch::Receiver<bool>,
-) {
-    let mut revision = store.revision_watch();
-    let mut applied = None;
-    loop {
-        revision.borrow_and_update();
-        let state = store.snapshot();
-        if state.divergence().is_some() {
-            return tracing::error!("no longer tracking the CAs: the state is wrong");
-        }
-        logging::set_name_source(state.clone());
-        let trust = state.trust.clone();
-        if applied.as_ref() != Some(&trust) {
-            match certificates.apply_trust(&trust, state.revision).await {
-                Ok(is_applied) => applied = is_applied.then_some(trust),
-                Err(fault) => {
-                    tracing::error!(fault = fault.one_line(), "could not use the CAs from the log");
-                }
-            }
-        }
-        tokio::select! {
-            biased;
-            () = wait_until_set(&mut stop) => return,
-            changed = revision.changed() => if changed.is_err() { return },
-        }
-    }
-}
-
-/// Fetches the cluster key whenever this Raft member lacks the current generation.
-async fn track_cluster_key(
-    certificates: Arc<Certificates>,
-    keyring: Arc<Keyring>,
-    store: Store,
-    mut stop: watch::Receiver<bool>,
-) {
-    let mut revision = store.revision_watch();
-    loop {
-        revision.borrow_and_update();
-        let current = store.snapshot().trust.key_generation;
-        // The leader creates keys, so it has them before the log does. A witness gets no key.
-        let is_leader = matches!(*store.leadership().borrow(), Leadership::Leader);
-        let fetched = if is_leader || witness::is_witness(&store) {
-            Ok(())
-        } else {
-            certificates.fetch_key(&keyring, current).await
-        };
-        if let Err(fault) = &fetched {
-            tracing::debug!(fault = fault.one_line(), "the cluster key has not been received yet");
-        }
-        tokio::select! {
-            biased;
-            () = wait_until_set(&mut stop) => return,
-            () = tokio::time::sleep(KEY_RETRY_DELAY), if fetched.is_err() => {}
-            changed = revision.changed() => if changed.is_err() { return },
-        }
-    }
 }
 
 /// Triggers a certificate check when a Raft member connects, in case a rotation was missed.
@@ -618,8 +564,5 @@ fn load_keys(
         state_dir.archive_log()?;
         return Ok(None);
     }
-    let cluster = LinkCluster(file.cluster.0);
-    let dir = state_dir.identity()?;
-    let keyring = Keyring::open(cluster, dir, platform.clone());
-    Ok(Some(Arc::new(keyring.map_err(|source| state_dir.identity_error(source))?)))
+    open_keyring(state_dir, file, platform).map(Some)
 }

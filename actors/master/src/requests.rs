@@ -27,8 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// and without one nothing else works either.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a job waits for the membership to match the node flags. A new member restarts its
-/// actors and receives a snapshot. For a dead node, waiting longer would not help.
+/// How long a job waits for the membership to match the node flags. A new member receives a
+/// snapshot and the cluster key. For a dead node, waiting longer would not help.
 const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The membership requests of one master term.
@@ -36,7 +36,7 @@ const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct SharedRequests {
     pending: Arc<Mutex<MembershipRequests>>,
     changed: Arc<Notify>,
-    /// Whether each node holds the log, according to its latest reply. Omits restarting nodes.
+    /// Whether each node holds the log, according to its latest reply. Omits changing nodes.
     confirmed: Arc<Mutex<BTreeMap<NodeUuid, bool>>>,
 }
 
@@ -116,23 +116,23 @@ fn is_voting_settled(context: &MasterContext, node: NodeUuid) -> bool {
 }
 
 /// Waits until the Raft membership matches a node's flags. With `in_service`, also waits until the
-/// node has restarted in its new role.
+/// node has taken its new role.
 pub(crate) async fn await_role_change(
     context: &MasterContext,
     node: NodeUuid,
     in_service: bool,
 ) -> Result<(), Fault> {
     await_membership(context, node).await?;
-    if in_service { await_restart(context, node).await } else { Ok(()) }
+    if in_service { await_in_service(context, node).await } else { Ok(()) }
 }
 
 fn is_down(context: &MasterContext, node: NodeUuid) -> bool {
     !context.is_connected(node.into()) && context.down_nodes.is_down(node.into())
 }
 
-/// Waits until a node has restarted its actors for a new role and has reported again. Until then,
-/// jobs that need the node would fail, and lists would show its instances as down.
-async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
+/// Waits until a node has taken its new role and has reported over its new connection. Until then,
+/// lists would show its instances as down.
+async fn await_in_service(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let is_online = context.state().nodes.get(&node).is_some_and(|node| !node.offline);
     if !is_online || node == context.config.node {
         return Ok(());

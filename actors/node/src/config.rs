@@ -117,8 +117,8 @@ pub trait Membership: Send + Sync + 'static {
     }
 
     /// Durably records the master and the nodes that must no longer be obeyed, and makes this node
-    /// a Raft member or not, as ordered. That takes a matching certificate and a restart of the
-    /// daemon's actors. Idempotent; returns how far the change has come.
+    /// a Raft member or not, as ordered. That takes a matching certificate, and continues after
+    /// the reply. Idempotent; returns how far the change has come.
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<MembershipStatus, Fault>>;
 
     /// Asks the daemon to stop the node, join the cluster that issued the token, and start the node

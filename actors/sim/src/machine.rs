@@ -103,8 +103,10 @@ pub struct Machine {
     pub holds_log: bool,
     /// Whether its log has been open while other nodes could reach the machine.
     log_in_use: bool,
-    /// Whether the leader wants the machine to be a Raft member. Takes effect at the next boot.
+    /// Whether the leader wants the machine to be a Raft member; see [`Machine::change_role`].
     should_hold_log: Arc<AtomicBool>,
+    /// Whether the running daemon acts as a Raft member. `None` while that is changing.
+    acts_as_member: Arc<Mutex<Option<bool>>>,
     /// The state levels that the installed program version supports.
     pub levels: Levels,
     /// Memory and CPUs. Changes take effect at the next boot.
@@ -161,6 +163,7 @@ impl Machine {
             holds_log: node == master,
             log_in_use: false,
             should_hold_log: Arc::new(AtomicBool::new(node == master)),
+            acts_as_member: Arc::default(),
             levels: STATE_LEVELS,
             resources: NodeResources {
                 memory_total_bytes: 64 << 30,
@@ -197,6 +200,18 @@ impl Machine {
         }
     }
 
+    fn candidate_parts(&self) -> CandidateParts {
+        CandidateParts { log: self.log_parts(), signer: Arc::new(SimAuthority) }
+    }
+
+    fn role(&self) -> Role {
+        if self.holds_log { Role::Candidate } else { Role::Node }
+    }
+
+    fn erase_log(&self) {
+        self.log.inner.erase().expect("a medium in memory does not fail");
+    }
+
     /// Creates the platform for the next boot, with its wall clock at the current simulated time.
     pub fn create_boot_platform(&mut self, env: &SimEnvironment) -> Platform {
         self.boots += 1;
@@ -229,9 +244,12 @@ impl Machine {
             env.schedule.arm(plan, power.clone());
         }
         let (leave, left) = watch::channel(false);
-        let candidate = self
-            .holds_log
-            .then(|| CandidateParts { log: self.log_parts(), signer: Arc::new(SimAuthority) });
+        if !self.holds_log {
+            // A demotion may have been interrupted.
+            self.erase_log();
+        }
+        *self.acts_as_member.lock() = Some(self.holds_log);
+        let candidate = self.holds_log.then(|| self.candidate_parts());
         let master = watch::Sender::new(self.master);
         let parts = NodeParts {
             platform,
@@ -244,8 +262,7 @@ impl Machine {
             revocations: self.revocations.subscribe(),
         };
         let assembly = Assembly::start(parts).await?;
-        let role = if self.holds_log { Role::Candidate } else { Role::Node };
-        let link = env.network.start(self.id(), role, boot, assembly.system().inbound());
+        let link = env.network.start(self.id(), self.role(), boot, assembly.system().inbound());
         for other in members.iter().filter(|other| **other != self.id()) {
             link.add_peer(*other, vec![env.network.addr(*other)]);
         }
@@ -286,7 +303,7 @@ impl Machine {
                 .with(Arc::new(mirrored)),
             machine: Arc::new(FixedMachine(self.resources)),
             membership: Arc::new(SimMembership {
-                holds_log: self.holds_log,
+                acts_as_member: self.acts_as_member.clone(),
                 should_hold_log: self.should_hold_log.clone(),
                 master,
                 forgotten: self.forgotten.clone(),
@@ -335,18 +352,39 @@ impl Machine {
         *self.agent_crash.lock() = None;
     }
 
-    /// Whether the machine must restart because it was told to join or leave the Raft group.
+    /// Whether the machine was told to join or leave the Raft group, and has not done so yet.
     pub fn needs_role_change(&self) -> bool {
         !self.is_forgotten() && self.should_hold_log.load(Ordering::Acquire) != self.holds_log
     }
 
-    /// Adopts the Raft membership that the leader has requested, from the next boot on.
-    pub fn apply_role_change(&mut self) {
-        self.holds_log = self.should_hold_log.load(Ordering::Acquire);
-        self.log_in_use = false;
-        if !self.holds_log {
-            self.log.inner = FaultyDisk::in_memory();
+    /// Takes the role that the leader has requested, in the same steps as a real daemon. A machine
+    /// that is not running takes it at its next boot.
+    ///
+    /// # Errors
+    /// [`DaemonError`] if the change is incomplete. The machine must then be booted again.
+    pub async fn change_role(&mut self, env: &SimEnvironment) -> Result<(), DaemonError> {
+        if !self.needs_role_change() {
+            return Ok(());
         }
+        self.holds_log = !self.holds_log;
+        self.log_in_use = false;
+        *self.acts_as_member.lock() = None;
+        let id = self.id();
+        let role = self.role();
+        let parts = self.candidate_parts();
+        let Some(running) = &mut self.running else { return Ok(()) };
+        if self.holds_log {
+            let member = running.assembly.open_new_log(parts).await?;
+            self.log_in_use = true;
+            running.assembly.join_raft(member)?;
+            env.network.change_role(id, role);
+        } else {
+            env.network.change_role(id, role);
+            running.assembly.leave_raft().await?;
+            self.erase_log();
+        }
+        *self.acts_as_member.lock() = Some(self.holds_log);
+        Ok(())
     }
 
     /// Erases the log and the journal.
@@ -394,7 +432,7 @@ impl Machine {
 
 /// The cluster membership of a simulated machine, kept in memory.
 struct SimMembership {
-    holds_log: bool,
+    acts_as_member: Arc<Mutex<Option<bool>>>,
     should_hold_log: Arc<AtomicBool>,
     master: watch::Sender<NodeUuid>,
     forgotten: Arc<AtomicBool>,
@@ -443,12 +481,12 @@ impl Membership for SimMembership {
         self.master.send_replace(master);
         self.revocations.send_replace(revocations);
         self.should_hold_log.store(is_raft_member, Ordering::Release);
-        let key = self.holds_log.then_some(KeyGeneration(u64::MAX));
-        let is_restarting = is_raft_member != self.holds_log;
+        let acts_as_member = *self.acts_as_member.lock();
+        let has_log = acts_as_member == Some(true);
         Box::pin(std::future::ready(Ok(MembershipStatus {
-            is_raft_member: self.holds_log,
-            key,
-            is_restarting,
+            is_raft_member: has_log,
+            key: has_log.then_some(KeyGeneration(u64::MAX)),
+            is_changing: acts_as_member != Some(is_raft_member),
         })))
     }
 

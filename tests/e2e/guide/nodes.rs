@@ -58,7 +58,7 @@ fn a_node_takes_each_role() {
     }
 }
 
-/// A role change restarts the node. The daemon's log shows whether that has already happened.
+/// Only a candidate has the log and the cluster key. The daemon's output would show a restart.
 #[test]
 fn a_node_is_in_service_when_the_job_that_changes_its_role_ends() {
     let shell = Shell::new(Cluster::with_nodes(2));
@@ -66,17 +66,33 @@ fn a_node_is_in_service_when_the_job_that_changes_its_role_ends() {
     shell.run_ok("gnt-instance add -t diskless -n node2 --no-nics -o noop --no-install web");
     shell.run_ok("gnt-instance startup web");
     let daemon = shell.cluster.node(2).daemon.as_ref().expect("it runs");
-    let n_starts = || daemon.stderr().matches("node is up").count();
-    for changes in
-        [&["-C no"][..], &["-C yes"], &["-D yes"], &["-D no -C yes"], &["-O yes", "-O no -C no"]]
-    {
-        let before = n_starts();
+    let state_dir = &shell.cluster.node(2).state_dir;
+    for (changes, is_candidate) in [
+        (&["-C no"][..], false),
+        (&["-C yes"][..], true),
+        (&["-D yes"][..], false),
+        (&["-D no -C yes"][..], true),
+        (&["-O yes", "-O no -C no"][..], false),
+    ] {
         for options in changes {
             shell.run_ok(&format!("gnt-node modify -f {options} node2"));
         }
-        assert_eq!(n_starts(), before + 1, "{changes:?}");
         assert_eq!(shell.list("instance", "status"), "running", "{changes:?}");
+        assert_eq!(state_dir.join("log").exists(), is_candidate, "{changes:?}");
+        let keys = std::fs::read(state_dir.join("cluster.key")).expect("it was a candidate");
+        assert_eq!(!keys.is_empty(), is_candidate, "{changes:?}");
+        assert_eq!(daemon.stderr().matches("node is up").count(), 1, "{changes:?}");
     }
+}
+
+#[test]
+fn a_promoted_node_can_become_the_master_at_once() {
+    let shell = Shell::new(Cluster::with_nodes(2));
+    shell.run_ok("gnt-node modify -C yes node2");
+    let output = shell.run_on(2, "gnt-cluster master-failover");
+    assert_eq!(output.success().trim(), "node2.t is now the master.");
+    shell.run_on(2, "gnt-node modify -f -C no node1").success();
+    assert!(!shell.cluster.node(1).state_dir.join("log").exists());
 }
 
 // covers: S144 C107 C108 C109

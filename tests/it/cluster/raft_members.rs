@@ -133,7 +133,7 @@ fn a_drained_candidate_is_no_raft_member_when_the_job_ends() {
         let client = cluster.client_at(THIRD);
         let job = client.submit_one(op).await;
         cluster
-            .wait_until("the fourth node is promoted", |cluster| cluster.needs_restart(FOURTH))
+            .wait_until("the fourth node is promoted", |cluster| cluster.needs_role_change(FOURTH))
             .await;
         cluster.wait_for_raft_members(3, 0).await;
         let end = client.wait(job).await.expect_success();
@@ -146,7 +146,7 @@ fn a_drained_candidate_is_no_raft_member_when_the_job_ends() {
         let rotated = |cluster: &SimCluster| cluster.state().trust.key_generation > before;
         cluster.wait_until("the key is rotated", rotated).await;
         let is_demoted = |cluster: &SimCluster| {
-            cluster.needs_restart(THIRD) || cluster.store_of(THIRD).is_none()
+            cluster.needs_role_change(THIRD) || cluster.store_of(THIRD).is_none()
         };
         cluster.wait_until("the third node is demoted", is_demoted).await;
         cluster.wait_for_raft_members(3, 0).await;
@@ -176,7 +176,7 @@ fn a_dead_voter_that_is_marked_offline_loses_its_vote_and_returns_without_the_lo
         cluster.restart(THIRD).await;
         client.run_ok(offline(false)).await;
         cluster
-            .wait_until("the third node is demoted", |cluster| cluster.needs_restart(THIRD))
+            .wait_until("the third node is demoted", |cluster| cluster.needs_role_change(THIRD))
             .await;
         cluster.wait_for_raft_members(3, 0).await;
         assert!(cluster.store_of(THIRD).is_none());
@@ -285,7 +285,7 @@ fn a_founder_with_a_partial_log_does_not_become_the_leader() {
             client.run_ok(drain(false)).await;
             cluster
                 .wait_until("the first node is promoted again", |cluster| {
-                    cluster.needs_restart(FIRST)
+                    cluster.needs_role_change(FIRST)
                 })
                 .await;
             let last_job = cluster.state().last_job;

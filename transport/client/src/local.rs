@@ -41,7 +41,7 @@ struct Shared {
 
 impl LocalTransport {
     /// Connects to the daemon of a state directory, or returns `None` if none is running. Waits for
-    /// a daemon that is starting; a daemon restarts whenever its node's role changes.
+    /// a daemon that is starting; a daemon also restarts to reopen its log.
     ///
     /// # Errors
     /// [`ClientError::NotPermitted`] if the daemon or the operating system rejects this user, and

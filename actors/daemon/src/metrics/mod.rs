@@ -14,11 +14,13 @@ use gantry_runtime::System;
 use gantry_store::Store;
 pub(crate) use server::MetricsServer;
 
+use crate::slot::Slot;
+
 /// The sources that metrics are collected from.
 #[derive(Clone)]
 pub(crate) struct Sources {
     pub(crate) system: System,
-    pub(crate) store: Option<Store>,
+    pub(crate) store: Slot<Store>,
     pub(crate) lock_waits: Arc<LockWaits>,
     pub(crate) node_name: String,
     pub(crate) cluster_name: String,

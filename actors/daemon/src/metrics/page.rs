@@ -108,10 +108,8 @@ fn add_links(sources: &Sources, registry: &mut Registry) {
     // Skip clients: each has its own ID and would create a new time series.
     for link in links.iter().filter(|link| is_node(link.peer.role)) {
         // Only Raft members know the names of other nodes.
-        let name = sources
-            .store
-            .as_ref()
-            .map(|store| store.snapshot().name_of_node(link.peer.node.into()));
+        let name =
+            sources.store.get().map(|store| store.snapshot().name_of_node(link.peer.node.into()));
         let peer = name.unwrap_or_else(|| link.peer.node.to_string());
         let labels = PeerLabels { peer, role: link.peer.role.to_string() };
         up.get_or_create(&labels).set(1);
@@ -151,7 +149,7 @@ fn add_flushes(store: &Store, registry: &mut Registry) {
 
 /// Adds metrics from the replicated state, which only Raft members have.
 fn add_state(sources: &Sources, registry: &mut Registry) {
-    let Some(store) = &sources.store else { return };
+    let Some(store) = &sources.store.get() else { return };
     let state = store.snapshot();
     let is_leader = matches!(*store.leadership().borrow(), gantry_store::Leadership::Leader);
     add_gauge(registry, "is_master", "Whether this node is the master", u64::from(is_leader));

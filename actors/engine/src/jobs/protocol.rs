@@ -165,7 +165,7 @@ pub enum JobEffect {
     AwaitRaftMember {
         /// The node whose role has changed.
         node: NodeUuid,
-        /// Also wait until the node has restarted in its new role and reports again.
+        /// Also wait until the node has taken its new role and reports again.
         in_service: bool,
     },
     /// Wait until the master IP matches the configuration; answer [`JobEvent::CallEnded`] with done

@@ -24,7 +24,8 @@ use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 use gantry_model::messages::{JobControlChanged, WaitReason};
 use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{
-    Actor, Context, Handler, LocalRef, Protocol, Reply, SpawnError, SpawnOptions, System, Thread,
+    Actor, Context, Escalation, Handler, LocalRef, Protocol, Reply, SpawnError, SpawnOptions,
+    Supervision, System, Thread,
 };
 use gantry_store::Store;
 use gantry_wire::{Access, ActorPath, Message};
@@ -249,7 +250,13 @@ impl Handler<HostJob> for JobHost {
             let placed_before = Arc::clone(&placed_before);
             JobActor::new_hosted(context.clone(), hosted, (job, attempt), trace, placed_before)
         };
-        match self.system.spawn(hosted_path((job, attempt)), control_thread_options(), make) {
+        // The job stops with this actor when the node is demoted, but its failures stay its own.
+        let options = SpawnOptions {
+            parent: Some(job_host_path()),
+            supervision: Supervision { escalation: Escalation::Report, ..Supervision::default() },
+            ..control_thread_options()
+        };
+        match self.system.spawn(hosted_path((job, attempt)), options, make) {
             Ok(_) => drop(self.running.insert((job, attempt), reply)),
             Err(error) => {
                 let fault = Fault::from_error(FaultCode::InternalError, "host the job", &error);

@@ -39,8 +39,8 @@ const FACTS_TIMEOUT: Duration = Duration::from_secs(30);
 /// scans all jobs; a higher value delays the operator who forces the node offline.
 const FORCED_OFFLINE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Delay before a request to a stopping daemon is retried. A role change restarts the daemon, which
-/// takes tens of milliseconds.
+/// Delay before a request to a stopping daemon is retried. A restart within the process takes tens
+/// of milliseconds.
 const RESTART_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Delay before a job reports which nodes it waits for. The report must arrive before a command

@@ -200,7 +200,7 @@ impl MembershipReconciler {
             self.last_requests.iter().filter_map(|(node, request)| Some((*node, request.reply?)));
         let replies = replies.chain([(
             leader,
-            MembershipStatus { is_raft_member: true, key: own_key, is_restarting: false },
+            MembershipStatus { is_raft_member: true, key: own_key, is_changing: false },
         )]);
         let link = self.context.system.link();
         let is_connected =
@@ -330,7 +330,7 @@ impl MembershipReconciler {
                 Ok(Err(_)) | Err(AskError::NotDelivered(NotDelivered::Forbidden { .. }))
             );
             let reply = self.read_answer(node, answer).await;
-            let reply = reply.filter(|reply| !reply.is_restarting);
+            let reply = reply.filter(|reply| !reply.is_changing);
             let revocations = Arc::clone(&revocations);
             let answered_at = Instant::now();
             self.last_requests.insert(
@@ -408,7 +408,7 @@ impl MembershipReconciler {
     }
 
     /// The delay before a node is polled again. A connected node is polled again soon, even if its
-    /// restart lost a reply. A disconnected node is probably powered off.
+    /// change of role lost a reply. A disconnected node is probably powered off.
     fn retry_delay(&self, node: &Node, request: &LastRequest) -> Duration {
         let link = self.context.system.link();
         let is_connected = link.is_some_and(|link| link.is_connected(node.uuid.into()));

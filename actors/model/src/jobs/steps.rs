@@ -61,7 +61,7 @@ pub enum StepAction {
     /// can power off a candidate as soon as it has been taken out of use. It has no effect.
     AwaitMembership {
         node: NodeUuid,
-        /// Also wait until the node has restarted in its role, and reports again.
+        /// Also wait until the node has taken its role, and reports again.
         in_service: bool,
     },
     /// Waits on the leader until the master IP is up or down, as configured. It has no effect: the

@@ -47,8 +47,8 @@ pub struct TermInstalled {
 }
 
 /// Announces the leader and tells the node whether it should be a Raft member. The leader repeats
-/// the message to poll for progress. A node whose role changes restarts its actors, and does not
-/// answer in the meantime.
+/// the message to poll for progress. A node whose role changes reopens its connections to the other
+/// nodes, so the reply may be lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowMaster {
     /// Refused if older than the highest master term that the node has seen.
@@ -86,8 +86,8 @@ pub struct MembershipStatus {
     pub is_raft_member: bool,
     /// The newest cluster key that it has.
     pub key: Option<KeyGeneration>,
-    /// It is about to restart its actors for a new role. The other fields describe the old role.
-    pub is_restarting: bool,
+    /// It is taking a new role or is about to restart. The other fields are not reliable then.
+    pub is_changing: bool,
 }
 
 impl MembershipStatus {

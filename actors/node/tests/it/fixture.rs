@@ -299,7 +299,7 @@ impl Membership for FakeMembership {
             Ok(MembershipStatus {
                 is_raft_member: order.is_raft_member,
                 key: None,
-                is_restarting: false,
+                is_changing: false,
             })
         }
         .boxed()

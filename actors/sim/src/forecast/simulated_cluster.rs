@@ -264,14 +264,11 @@ impl SimulatedCluster {
         }
     }
 
-    /// Advances the simulation by one poll interval. Daemons that join or leave the Raft group are
-    /// restarted, as in a real cluster.
+    /// Advances the simulation by one poll interval, and lets the daemons join or leave the Raft
+    /// group as they were told.
     pub(super) async fn tick(&mut self) -> Result<(), DaemonError> {
-        for index in 0..self.machines.len() {
-            if !self.machines[index].is_down() && self.machines[index].needs_role_change() {
-                self.machines[index].apply_role_change();
-                self.boot(index).await?;
-            }
+        for machine in self.machines.iter_mut().filter(|machine| !machine.is_down()) {
+            machine.change_role(&self.env).await?;
         }
         sleep(POLL_INTERVAL).await;
         Ok(())

@@ -109,6 +109,17 @@ impl FaultyDisk {
         copy
     }
 
+    /// Removes all files and invalidates the open handles. Injected faults remain.
+    ///
+    /// # Errors
+    /// The I/O error if the underlying medium fails.
+    pub fn erase(&self) -> io::Result<()> {
+        let mut state = self.state();
+        drop(state.cut_power());
+        let names: Vec<String> = state.names().map(str::to_owned).collect();
+        names.iter().try_for_each(|name| state.remove(name))
+    }
+
     /// Makes the disk full after `bytes` more bytes have been written; `None` removes the limit.
     /// Overwrites count too, as on a copy-on-write file system.
     pub fn fill_up(&self, bytes: Option<u64>) {

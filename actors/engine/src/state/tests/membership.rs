@@ -40,7 +40,7 @@ fn leaving(numbers: &[u8]) -> MembershipRequests {
 }
 
 fn ready() -> MembershipStatus {
-    MembershipStatus { is_raft_member: true, key: Some(KeyGeneration(0)), is_restarting: false }
+    MembershipStatus { is_raft_member: true, key: Some(KeyGeneration(0)), is_changing: false }
 }
 
 /// Reports in which each of these nodes has the log and the cluster key.
@@ -163,7 +163,7 @@ fn node_without_the_cluster_key_does_not_vote() {
     let mut reports = ready_reports(&[2, 3]);
     reports.insert(
         node_id(3),
-        MembershipStatus { is_raft_member: true, key: None, is_restarting: false },
+        MembershipStatus { is_raft_member: true, key: None, is_changing: false },
     );
     assert_eq!(next_step(&log, &members(&[1], &[2, 3]), &reports), None);
 }
@@ -302,7 +302,7 @@ fn witness_is_the_third_voter_for_two_candidates() {
     let mut reports = ready_reports(&[2]);
     reports.insert(
         node_id(3),
-        MembershipStatus { is_raft_member: true, key: None, is_restarting: false },
+        MembershipStatus { is_raft_member: true, key: None, is_changing: false },
     );
     assert_eq!(
         next_step(&log, &members(&[1], &[2]), &reports),
