@@ -10,7 +10,7 @@ use std::time::Duration;
 use gantry_engine::state::{ClusterState, MembershipRequests, n_voters};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::MASTER_FAILOVER_TIMEOUT;
+use gantry_model::messages::{MASTER_FAILOVER_TIMEOUT, MembershipStatus};
 use gantry_store::{Leadership, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -36,8 +36,8 @@ const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct SharedRequests {
     pending: Arc<Mutex<MembershipRequests>>,
     changed: Arc<Notify>,
-    /// Whether each node holds the log, according to its latest reply. Omits changing nodes.
-    confirmed: Arc<Mutex<BTreeMap<NodeUuid, bool>>>,
+    /// The latest reply of each node. Omits the nodes that are changing their role.
+    confirmed: Arc<Mutex<BTreeMap<NodeUuid, MembershipStatus>>>,
 }
 
 impl SharedRequests {
@@ -50,22 +50,26 @@ impl SharedRequests {
         self.changed.notified().await;
     }
 
-    /// Publishes for waiting jobs whether each node has reported that it holds the log.
-    pub(crate) fn publish_roles(&self, holds_log: BTreeMap<NodeUuid, bool>) {
-        *self.confirmed.lock() = holds_log;
+    /// Publishes for waiting jobs what each node has reported about its role.
+    pub(crate) fn publish_roles(&self, roles: BTreeMap<NodeUuid, MembershipStatus>) {
+        *self.confirmed.lock() = roles;
     }
 
     /// Publishes the role of one node. `None` means that it has not answered.
-    pub(crate) fn publish_role(&self, node: NodeUuid, holds_log: Option<bool>) {
+    pub(crate) fn publish_role(&self, node: NodeUuid, status: Option<MembershipStatus>) {
         let mut confirmed = self.confirmed.lock();
-        match holds_log {
-            Some(holds_log) => confirmed.insert(node, holds_log),
+        match status {
+            Some(status) => confirmed.insert(node, status),
             None => confirmed.remove(&node),
         };
     }
 
-    fn has_confirmed(&self, node: NodeUuid, holds_log: bool) -> bool {
-        self.confirmed.lock().get(&node) == Some(&holds_log)
+    /// Whether a node has confirmed the role that it should have. A candidate also needs the
+    /// cluster key, without which it cannot become the master.
+    fn has_confirmed(&self, state: &ClusterState, node: NodeUuid) -> bool {
+        let Some(status) = self.confirmed.lock().get(&node).copied() else { return false };
+        let lacks_key = !state.is_witness(&node) && status.lacks_key(state.trust.key_generation);
+        status.is_raft_member == state.should_be_member(node, &self.snapshot()) && !lacks_key
     }
 
     fn change(&self, change: impl FnOnce(&mut MembershipRequests)) {
@@ -123,7 +127,23 @@ pub(crate) async fn await_role_change(
     in_service: bool,
 ) -> Result<(), Fault> {
     await_membership(context, node).await?;
-    if in_service { await_in_service(context, node).await } else { Ok(()) }
+    if in_service {
+        await_in_service(context, node).await?;
+        await_complete_log(context, node).await?;
+    }
+    Ok(())
+}
+
+/// Waits until a new learner has the whole log, so that it could get a vote and take over at once.
+async fn await_complete_log(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
+    if !context.store.members().learners.contains(&node) {
+        return Ok(());
+    }
+    let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
+    context.store.wait_for_complete_log(node, deadline).await.map_err(|error| {
+        let text = "the node is still receiving the log";
+        Fault::from_error(FaultCode::TempInsufficientResources, text, &error).into_retryable()
+    })
 }
 
 fn is_down(context: &MasterContext, node: NodeUuid) -> bool {
@@ -138,10 +158,9 @@ async fn await_in_service(context: &MasterContext, node: NodeUuid) -> Result<(),
         return Ok(());
     }
     let is_in_service = || {
-        let wanted = context.state().should_be_member(node, &context.requests.snapshot());
         let peers = context.system.link().map(|link| link.peers()).unwrap_or_default();
         let peer = peers.iter().find(|peer| peer.node == node.into());
-        context.requests.has_confirmed(node, wanted)
+        context.requests.has_confirmed(&context.state(), node)
             && peer.is_some_and(|peer| context.down_nodes.has_reported(peer.node, peer.boot))
     };
     if poll_until(|| is_in_service() || is_down(context, node), ROLE_CHANGE_TIMEOUT).await

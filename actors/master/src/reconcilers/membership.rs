@@ -344,15 +344,13 @@ impl MembershipReconciler {
                     has_failed,
                 },
             );
-            self.context.requests.publish_role(node, reply.map(|reply| reply.is_raft_member));
+            self.context.requests.publish_role(node, reply);
         }
     }
 
     fn publish_roles(&self) {
-        let roles = self
-            .last_requests
-            .iter()
-            .filter_map(|(node, request)| Some((*node, request.reply?.is_raft_member)));
+        let roles =
+            self.last_requests.iter().filter_map(|(node, request)| Some((*node, request.reply?)));
         self.context.requests.publish_roles(roles.collect());
     }
 

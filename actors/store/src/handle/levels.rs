@@ -85,8 +85,11 @@ impl Store {
         Err(StoreError::MemberLevel { node, knows, level })
     }
 
-    /// Waits until `node` has the complete log, or fails at `deadline`.
-    pub(super) async fn wait_for_complete_log(
+    /// Waits until `node` has the complete log.
+    ///
+    /// # Errors
+    /// `NotEligible` if at `deadline` its log is still partial, or it does not answer.
+    pub async fn wait_for_complete_log(
         &self,
         node: NodeUuid,
         deadline: Instant,
