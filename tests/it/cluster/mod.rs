@@ -33,6 +33,7 @@ mod raft_members;
 mod readding;
 mod readers;
 mod reports;
+mod role_changes;
 mod roles;
 mod scenario;
 mod shutdown_timeout;

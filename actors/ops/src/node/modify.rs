@@ -40,8 +40,11 @@ pub struct Plan {
     serial: Serial,
     change: NodeChange,
     promoted: Promotions,
-    /// Whether the node joins or leaves the Raft membership.
+    /// Whether the node joins or leaves the Raft membership, or takes another role in it.
     changes_membership: bool,
+    /// Whether a candidate becomes a witness. It leaves the Raft membership in between, because
+    /// that removes its keys and replaces the cluster key.
+    returns_as_witness: bool,
     /// Whether the node is a Raft member afterwards.
     is_raft_member: bool,
     /// Whether the node comes back online. It may then still be acting in its earlier role.
@@ -160,7 +163,8 @@ impl LogicalUnit for NodeSetParams {
             ));
         }
         log_lines.extend(promoted.single_voter_warning(state, node.uuid, Some(&changed)));
-        let changes_membership = node.should_be_raft_member() != changed.should_be_raft_member();
+        let changes_membership = node.should_be_raft_member() != changed.should_be_raft_member()
+            || node.is_witness() != changed.is_witness();
         let result = result_changes(self, old, new);
         Ok(Plan {
             node: node.uuid,
@@ -168,6 +172,7 @@ impl LogicalUnit for NodeSetParams {
             change,
             promoted,
             changes_membership,
+            returns_as_witness: node.role() == NodeRole::Candidate && changed.is_witness(),
             is_raft_member: changed.should_be_raft_member(),
             comes_online: case.brings_online(),
             log_lines,
@@ -201,13 +206,21 @@ impl LogicalUnit for NodeSetParams {
         let name = &self.node_name;
         let node = plan.node;
         let expected = Some(plan.serial);
-        let change = Box::new(plan.change.clone());
+        let witness = plan.change.witness.filter(|_| !plan.returns_as_witness);
+        let change = Box::new(NodeChange { witness, ..plan.change.clone() });
         let mut deltas = vec![ConfigDelta::NodeChange { node, expected, change }];
         deltas.extend(plan.promoted.deltas());
         let lines = (!plan.log_lines.is_empty()).then(|| plan.log_lines.join("\n"));
         let modify = Step::new(format!("modify node {name}"), StepAction::Config(deltas));
         let mut steps = guests::steps(node, name, &plan.stale_guests);
         steps.push(modify.with_optional_message(lines).settles());
+        if plan.returns_as_witness {
+            steps.push(promotions::await_membership_step(node, name.as_str(), false));
+            let change = Box::new(NodeChange::from_witness(true));
+            let action =
+                StepAction::change(ConfigDelta::NodeChange { node, expected: None, change });
+            steps.push(Step::new(format!("make node {name} a witness"), action).settles());
+        }
         if plan.changes_membership {
             let is_member = plan.is_raft_member || plan.change.role == Some(NodeRole::Candidate);
             steps.push(promotions::await_membership_step(node, name.as_str(), is_member));
