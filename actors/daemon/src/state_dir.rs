@@ -206,6 +206,22 @@ impl StateDir {
         self.0.join("fake")
     }
 
+    /// Makes the fake backends keep their state in `shared`, unless they already have a directory.
+    /// Nodes on one machine need a common one for migration and replication.
+    ///
+    /// # Errors
+    /// [`StateDirError::File`] if the directory or the link to it cannot be created.
+    pub fn share_fakes(&self, shared: &Path) -> Result<(), StateDirError> {
+        std::fs::create_dir_all(shared)
+            .map_err(|source| self.file_error("create", shared, source))?;
+        let own = self.fake_dir();
+        if own.exists() {
+            return Ok(());
+        }
+        std::os::unix::fs::symlink(shared, &own)
+            .map_err(|source| self.file_error("create", &own, source))
+    }
+
     /// The socket for commands on this machine.
     #[must_use]
     pub fn socket(&self) -> PathBuf {

@@ -15,7 +15,7 @@ use gantry_daemon::recovery::{
 };
 use gantry_daemon::{
     DaemonError, InitOptions, NodeExit, NodeFile, NodeOptions, RunningNode, StateDir,
-    StateDirError, init, join, service,
+    StateDirError, init, join, run_with_restarts, service,
 };
 use gantry_framework::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, ImportSummary, InitArgs,
@@ -42,10 +42,6 @@ use crate::node_address::{choose_address, validate_address};
 fn requested_crash_point() -> Option<String> {
     std::env::var("GANTRY_CRASH_AT").ok().filter(|_| cfg!(debug_assertions))
 }
-
-/// Delay before retrying a failed restart of the node. A shorter one writes more often to a failing
-/// disk; a longer one keeps the node down longer.
-const RESTART_DELAY: Duration = Duration::from_secs(3);
 
 /// The machine that this process runs on.
 #[derive(Clone, Copy, Debug, Default)]
@@ -194,41 +190,26 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
     };
     adopt_orphans();
     let mut serving = gantry_daemon::local_access::lock_serving_file(&options.state_dir);
-    let mut has_run = false;
-    loop {
-        let node = match RunningNode::start(options.clone()).await {
-            Ok(node) => node,
-            // The node ran a moment ago, so it should start again, e.g. once the disk has space.
-            Err(error) if has_run && error.is_transient() => {
-                tracing::error!(error = %ErrorChain(&error), "could not restart the node yet");
-                tokio::select! {
-                    biased;
-                    _ = terminate.recv() => return Ok(()),
-                    () = tokio::time::sleep(RESTART_DELAY) => continue,
-                }
-            }
-            Err(error) => return Err(error),
-        };
-        has_run = true;
+    let node = RunningNode::start(options.clone()).await?;
+    let mut on_start = |node: &RunningNode| {
         serving.take_if(|_| !options.state_dir.socket().exists());
         let file = node.file();
         service::notify_ready(&format!("node {} of cluster {}", file.name, file.cluster_name));
         service::start_watchdog(node.system());
-        let stop = async {
-            tokio::select! {
-                biased;
-                _ = terminate.recv() => {}
-                _ = tokio::signal::ctrl_c() => {}
-                // Do not notify the service manager: from its view, the daemon keeps running.
-                _ = upgrade.recv() => return is_upgraded = true,
-            }
-            service::notify_stopping();
-        };
-        match node.run(stop).await? {
-            NodeExit::Changed => {}
-            NodeExit::Left => return Ok(()),
-            NodeExit::Stopped => break,
+    };
+    on_start(&node);
+    let stop = async {
+        tokio::select! {
+            biased;
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+            // Do not notify the service manager: from its view, the daemon keeps running.
+            _ = upgrade.recv() => return is_upgraded = true,
         }
+        service::notify_stopping();
+    };
+    if run_with_restarts(node, &options, on_start, stop).await? == NodeExit::Left {
+        return Ok(());
     }
     drop(serving);
     // A SIGTERM that arrived in the meantime takes precedence over the upgrade.

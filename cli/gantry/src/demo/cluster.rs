@@ -210,7 +210,7 @@ impl DemoCluster {
     ) -> Result<(), DaemonError> {
         let (state, _) = self.state_dir_and_address(node);
         let endpoint = self.state_dir(node).join(gantry_client::ENDPOINT_FILE);
-        self.share_fakes(node).map_err(DaemonError::context("link the directory of the fakes"))?;
+        StateDir::new(self.state_dir(node)).share_fakes(&self.directory.join("fake"))?;
         // The daemon writes this file when it is ready, so remove the one from the previous run.
         let _absent = std::fs::remove_file(&endpoint);
         let log = self.directory.join(format!("node{node}.log"));
@@ -238,14 +238,6 @@ impl DemoCluster {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
-    }
-
-    /// Links the node's fake backend to a shared directory, which migration and replication need.
-    fn share_fakes(&self, node: usize) -> std::io::Result<()> {
-        let own = StateDir::new(self.state_dir(node)).fake_dir();
-        let shared = self.directory.join("fake");
-        std::fs::create_dir_all(&shared)?;
-        if own.exists() { Ok(()) } else { std::os::unix::fs::symlink(shared, own) }
     }
 
     pub(super) async fn kill_daemon(
