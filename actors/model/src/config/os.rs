@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::config::images::{IMAGE_OS, image_name_of};
 use crate::params::{HvOverrides, HypervisorDefaults};
 
+/// The OS parameter that names an image for disk 0.
+pub const OS_IMAGE: &str = "os-image";
+
 /// The versions of Ganeti's OS interface that Gantry supports, lowest first.
 pub const API_VERSIONS: [u32; 3] = [10, 15, 20];
 

@@ -5,6 +5,7 @@
 //! the missing command, help and test.
 
 mod backup;
+mod builders;
 mod cluster;
 mod declare;
 mod devices;

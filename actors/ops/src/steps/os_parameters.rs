@@ -4,6 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::metadata::Metadata;
+pub(crate) use gantry_model::config::os::OS_IMAGE;
 use gantry_model::config::os::base_os_name;
 use gantry_model::config::{Cluster, Instance};
 use gantry_model::errors::Fault;
@@ -11,9 +12,6 @@ use gantry_model::params::PrivateParams;
 
 use crate::steps::guest;
 use crate::wrong_input;
-
-/// The OS parameter that names an image for disk 0.
-pub(crate) const OS_IMAGE: &str = "os-image";
 
 /// Builds the cloud-init seed of an instance whose OS is an image. The image need not exist any
 /// more.
