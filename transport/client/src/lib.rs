@@ -22,6 +22,7 @@ mod client;
 pub mod cross_cluster;
 mod endpoint;
 mod error;
+mod event_watch;
 mod guest;
 mod history;
 mod in_process;
@@ -29,6 +30,7 @@ mod local;
 mod local_override;
 mod merge;
 mod monitoring;
+mod operation;
 mod quic;
 mod retry;
 mod revocations;
@@ -42,8 +44,10 @@ pub use certificates::IssuedCertificate;
 pub use client::{Client, DelayCallback, RequestIdSource};
 pub use endpoint::{ADMIN_FILE, ClientConfig, ENDPOINT_FILE};
 pub use error::ClientError;
+pub use event_watch::{EventWatch, EventWatchError};
 pub use in_process::InProcess;
 pub use local::{LocalTransport, SERVING_FILE, SOCKET_FILE};
+pub use operation::OperationError;
 pub use quic::QuicTransport;
 pub use retry::{
     ATTEMPT_TIMEOUT, BACKOFF_FIRST, BACKOFF_MAX, CONNECT_TIMEOUT, READ_TIMEOUT, SUBMIT_TIMEOUT,

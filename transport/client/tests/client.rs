@@ -8,13 +8,16 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 use gantry_client::views::JobView;
 use gantry_client::{
-    ATTEMPT_TIMEOUT, BACKOFF_FIRST, Client, ClientConfig, ClientError, InProcess, SUBMIT_TIMEOUT,
-    WATCH_TIMEOUT,
+    ATTEMPT_TIMEOUT, BACKOFF_FIRST, Client, ClientConfig, ClientError, EventWatchError, InProcess,
+    OperationError, SUBMIT_TIMEOUT, WATCH_TIMEOUT,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{LogKind, LogLine};
-use gantry_model::messages::{JobChange, QueryTable, SubmitJobs, WaitJob};
+use gantry_model::messages::{
+    Author, Event, EventBatch, EventCursor, EventKind, JobChange, QueryEvents, QueryTable,
+    SubmitJobs, WaitJob,
+};
 use gantry_model::opcodes::{JobStatus, NewJob, TestDelay};
 use gantry_model::query::{Cell, FieldDef, Filter, Resource, Table};
 use gantry_model::units::Timestamp;
@@ -283,4 +286,37 @@ async fn reading_a_console_survives_a_lost_connection() {
     assert_eq!(read.expect("answered"), chunk);
     let requests = script.requests::<gantry_model::messages::ReadConsole>();
     assert_eq!(requests.iter().map(|read| read.offset).collect::<Vec<_>>(), [5, 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canceled_operation_is_an_error_that_names_its_job() {
+    let script = ScriptedCluster::new(vec![
+        encoded_reply::<SubmitJobs>(&Ok(vec![Ok(JobId(7))])),
+        encoded_reply::<WaitJob>(&Ok(change(JobStatus::Waiting, &[]))),
+        encoded_reply::<WaitJob>(&Ok(change(JobStatus::Canceled, &[]))),
+    ]);
+    let error = script.client().execute(TestDelay::default()).await.expect_err("canceled");
+    assert!(matches!(error, OperationError::Canceled { job: JobId(7) }), "{error:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_reports_missed_events_and_continues() {
+    let cursor = |position| EventCursor { position, ..EventCursor::default() };
+    let what = EventKind::Job { author: Author::default(), status: JobStatus::Queued, error: None };
+    let event = Event { at: Timestamp(1), what };
+    let batch = |position, events, is_truncated| {
+        let batch = EventBatch { events, is_truncated, cursor: cursor(position) };
+        encoded_reply::<QueryEvents>(&Ok(batch))
+    };
+    let script = ScriptedCluster::new(vec![
+        batch(1, Vec::new(), false),
+        batch(2, Vec::new(), false),
+        batch(9000, vec![event.clone()], true),
+    ]);
+    let mut watch = script.client().watch_events().await.expect("has a cursor");
+    assert!(matches!(watch.next().await, Err(EventWatchError::Missed)));
+    assert_eq!(watch.next().await.expect("was in the batch"), event);
+    let requests = script.requests::<QueryEvents>();
+    let asked: Vec<_> = requests.into_iter().map(|query| query.after).collect();
+    assert_eq!(asked, [None, Some(cursor(1)), Some(cursor(2))]);
 }
