@@ -1,7 +1,7 @@
 //! Checks the dependencies between our crates against an allowlist. Explain a new dependency in
 //! ARCHITECTURE.md before you add it here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
@@ -73,6 +73,18 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "gantry-client",
             "gantry-hv",
             "gantry-storage",
+            "gantry-host",
+            "gantry-wire",
+        ],
+    ),
+    (
+        "gantry-embed",
+        &[
+            "gantry-model",
+            "gantry-daemon",
+            "gantry-runtime",
+            "gantry-link",
+            "gantry-client",
             "gantry-host",
             "gantry-wire",
         ],
@@ -185,6 +197,27 @@ fn every_dependency_between_our_crates_is_allowed() {
         }
     }
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn an_embedder_compiles_neither_the_command_line_nor_the_gateway() {
+    let imports = read_dependencies();
+    let mut reached = BTreeSet::new();
+    let mut pending = vec!["gantry-embed"];
+    while let Some(package) = pending.pop() {
+        if reached.insert(package) {
+            pending.extend(imports.get(package).into_iter().flatten().map(String::as_str));
+        }
+    }
+    assert!(reached.contains("gantry-master"), "indirect dependencies count: {reached:?}");
+
+    let metadata = MetadataCommand::new().no_deps().exec().expect("cargo metadata");
+    let folders = ["cli", "transport/gateway"].map(|folder| metadata.workspace_root.join(folder));
+    for package in &metadata.packages {
+        let name = package.name.to_string();
+        let is_unwanted = folders.iter().any(|folder| package.manifest_path.starts_with(folder));
+        assert!(!is_unwanted || !reached.contains(name.as_str()), "an embedder compiles {name}");
+    }
 }
 
 #[test]
