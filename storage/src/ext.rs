@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Command, CommandError, CommandRunner, Device, RbdImage, run_blocking};
+use gantry_model::config::disks::EXT_POOL;
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::ids::DiskUuid;
 use gantry_model::names::InstanceName;
@@ -180,6 +181,14 @@ impl ExtStorage {
         result.map_err(|source| StorageError::NoThread { attempt: "use a provider", source })
     }
 
+    /// Returns a provider's directory and the names of its parameters.
+    async fn load_provider(&self, name: &str) -> Result<(PathBuf, Vec<String>), StorageError> {
+        let search_path = self.search_path.clone();
+        let name = name.to_owned();
+        let found = self.run_blocking(move || find_provider(&search_path, &name)).await?;
+        found.map_err(|error| StorageError::NotSetUp { reason: ErrorChain(&error).to_string() })
+    }
+
     async fn lock_and_load_scripts<'a>(
         &'a self,
         disk: &'a Volume,
@@ -190,11 +199,7 @@ impl ExtStorage {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        let search_path = self.search_path.clone();
-        let provider_name = provider.clone();
-        let found = self.run_blocking(move || find_provider(&search_path, &provider_name)).await?;
-        let (directory, known_parameters) = found
-            .map_err(|error| StorageError::NotSetUp { reason: ErrorChain(&error).to_string() })?;
+        let (directory, known_parameters) = self.load_provider(provider).await?;
         let extp_variables = parameters
             .iter()
             .map(|(key, value)| (format!("EXTP_{}", key.to_uppercase()), value.clone()));
@@ -427,8 +432,14 @@ impl Storage for ExtStorage {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        Box::pin(async { Ok(PoolSpace::UNLIMITED) })
+    /// Scripts cannot report their space, so this only checks that the provider is complete.
+    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async move {
+            if pool != EXT_POOL {
+                self.load_provider(pool).await?;
+            }
+            Ok(PoolSpace::UNLIMITED)
+        })
     }
 
     fn create<'a>(

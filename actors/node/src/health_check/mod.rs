@@ -134,6 +134,10 @@ async fn check_pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthRe
             (DiskTemplate::SharedFile, _) => {
                 (Code::NodeSharedFileStoragePathUnusable, format!("run `mount {pool}` there"))
             }
+            (DiskTemplate::Ext, _) => (
+                Code::NodeSetup,
+                "install the provider there, or run the program that registers it".to_owned(),
+            ),
             _ => (
                 Code::NodeLvm,
                 format!(

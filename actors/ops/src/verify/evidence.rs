@@ -7,7 +7,7 @@ use std::sync::Arc;
 use gantry_engine::query::ObservedState;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::Lookup;
-use gantry_model::config::{Cluster, Disk, DiskTemplate, NicMode, Node, Volume};
+use gantry_model::config::{Cluster, Disk, DiskTemplate, Instance, NicMode, Node, Volume};
 use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::messages::Report;
@@ -90,6 +90,7 @@ pub fn build_health_checks(
             let disks = instance.disks.iter().filter(|disk| depth.includes(disk));
             if let Some(check) = checks.get_mut(&node) {
                 check.disks.extend(disks.map(|disk| instance.volume(disk, node)));
+                add_providers(check, instance);
             }
         }
         let group = state.group_of(instance.primary).zip(state.defaults_on(instance.primary));
@@ -117,6 +118,16 @@ pub fn build_health_checks(
     }
     assign_neighbors(state, depth, &mut checks);
     checks
+}
+
+/// Makes a node check that it has the providers which `instance` needs.
+fn add_providers(check: &mut HealthCheck, instance: &Instance) {
+    for provider in instance.disks.iter().filter_map(|disk| disk.location.provider()) {
+        let pool = (DiskTemplate::Ext, provider.to_owned());
+        if !check.pools.contains(&pool) {
+            check.pools.push(pool);
+        }
+    }
 }
 
 /// The number of following nodes in its group that each node connects to in a routine check.

@@ -9,6 +9,10 @@ use crate::search_paths::is_program_name;
 /// The key of the provider's name among the parameters of a new disk.
 pub const PROVIDER: &str = "provider";
 
+/// The pool of the template as a whole. The pool of a disk is its provider, whose name cannot
+/// contain a blank.
+pub const EXT_POOL: &str = "external storage";
+
 inherited_params! {
     /// The parameters of new `ext` disks.
     ExtParams, ExtOverrides {
@@ -26,9 +30,9 @@ pub(crate) const RULES: Rules = Rules {
     ganeti_name: "ext",
     reach: Reach::Everywhere,
     kind: DiskKind::BlockDevice,
-    pool: |_| "external storage",
+    pool: |_| EXT_POOL,
     locate,
-    pool_of: |_| "external storage",
+    pool_of: |location| location.provider().unwrap_or_default(),
     id,
 };
 

@@ -30,7 +30,9 @@ pub use self::drbd::{
     DrbdBarriers, DrbdLink, DrbdOverrides, DrbdParams, DrbdProtocol, PORT_FIRST, PORT_LAST,
     PORT_SPARE_LAST, SharedSecret, drbd_metadata_size, drbd_size_max,
 };
-pub use self::ext::{ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext_params};
+pub use self::ext::{
+    EXT_POOL, ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext_params,
+};
 pub use self::features::{Backing, Features, Fencing, Lookup};
 pub use self::gluster::{GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams};
 pub use self::health::DiskProblem;
@@ -463,7 +465,7 @@ mod tests {
                 instance: &instance,
                 pool,
                 directory: None,
-                ext_params: &BTreeMap::new(),
+                ext_params: &BTreeMap::from([(PROVIDER.to_owned(), pool.to_owned())]),
                 defaults: Defaults::for_cluster(&cluster),
             };
             let location = (rules.locate)(&new);

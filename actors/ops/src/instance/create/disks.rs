@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::disks::{DiskKind, NewDisk};
+use gantry_model::config::disks::{DiskKind, NewDisk, PROVIDER};
 use gantry_model::config::{
     Cluster, Defaults, Disk, DiskLocation, DiskTemplate, Instance, Node, Volume,
 };
@@ -108,7 +108,10 @@ fn check_directory(op: &InstanceCreate) -> Result<(), Fault> {
 }
 
 fn pool<'a>(op: &InstanceCreate, cluster: &'a Cluster, disk: &'a DiskRequest) -> &'a str {
-    disk.vg.as_deref().unwrap_or_else(|| (op.disk_template.rules().pool)(cluster))
+    match disk.vg.as_ref().or(disk.ext_params.get(PROVIDER)) {
+        Some(named) => named,
+        None => (op.disk_template.rules().pool)(cluster),
+    }
 }
 
 /// Returns the space that the disks need in each pool. Adopted disks and disks that exist only as

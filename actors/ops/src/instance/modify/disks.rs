@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::disks::{DiskKind, NewDisk};
+use gantry_model::config::disks::{DiskKind, NewDisk, PROVIDER};
 use gantry_model::config::{
     AdminState, Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
 };
@@ -82,19 +82,27 @@ fn pool<'a>(values: &'a DiskValues, template: DiskTemplate, cluster: &'a Cluster
     values.vg.as_deref().unwrap_or_else(|| (template.rules().pool)(cluster))
 }
 
+/// The provider of new `ext` disks: the requested one, or else that of the first disk.
+fn new_provider<'a>(op: &'a InstanceSetParams, instance: &'a Instance) -> Option<&'a str> {
+    let requested = op.ext_params.get(PROVIDER).map(String::as_str);
+    requested.or_else(|| instance.disks.first()?.location.provider())
+}
+
 /// Returns the space that the new disks need in each pool, with the query for the pool's free
 /// space. Fake disks need none.
 fn required_space<'a>(
     op: &'a InstanceSetParams,
-    instance: &Instance,
+    instance: &'a Instance,
     cluster: &'a Cluster,
 ) -> impl Iterator<Item = (&'a str, MiB, TypedQuery<MiB>)> + use<'a> {
     let mut needed = BTreeMap::new();
     let template = new_template(op, instance, cluster);
     let takes_space = template.rules().kind != DiskKind::Fake;
+    let provider = new_provider(op, instance).filter(|_| template == DiskTemplate::Ext);
     for change in op.disks.iter().filter(|change| takes_space && change.action == DeviceAction::Add)
     {
-        let sum = needed.entry(pool(&change.values, template, cluster)).or_insert(MiB(0));
+        let pool = provider.unwrap_or_else(|| pool(&change.values, template, cluster));
+        let sum = needed.entry(pool).or_insert(MiB(0));
         sum.0 = sum.0.saturating_add(change.values.size.unwrap_or_default().0);
     }
     needed.into_iter().map(move |(pool, size)| (pool, size, TypedQuery::free_space(template, pool)))
