@@ -18,11 +18,13 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Device, ImagePaths, Pool};
-use gantry_model::config::{MirrorRole, Volume};
+use gantry_model::config::{DiskLocation, DiskMode, MirrorRole, Volume};
 use gantry_model::errors::FaultCode;
+use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRemove, Recovery};
 use gantry_model::units::MiB;
+use uuid::Uuid;
 
 use crate::content::Content;
 use crate::contract::{DiskIntent, PoolSpace, Storage};
@@ -116,6 +118,29 @@ const LARGER_SIZE: MiB = MiB(SIZE.0 + 32);
 #[must_use]
 pub fn new_disk(disk: &Volume) -> DiskCreate {
     DiskCreate { disk: disk.clone(), owner: owner() }
+}
+
+/// Describes a disk of an `ext` provider, for [`StorageFixture::disk`]. Each `number` gives another
+/// disk.
+#[must_use]
+pub fn provider_disk(provider: &str, number: u32, size: MiB) -> Volume {
+    let uuid = DiskUuid(Uuid::from_u128(u128::from(number)));
+    Volume {
+        uuid,
+        instance: InstanceUuid(Uuid::from_u128(1)),
+        index: 0,
+        size,
+        mode: DiskMode::Rw,
+        replica: None,
+        firmware: None,
+        location: DiskLocation::Ext {
+            provider: provider.to_owned(),
+            name: format!("{uuid}.ext.disk0"),
+            parameters: std::collections::BTreeMap::new(),
+            userspace: false,
+            label: None,
+        },
+    }
 }
 
 /// The name of the instance that owns the test disks.

@@ -166,6 +166,19 @@ pub enum DiskIntent<'a> {
     Rename(&'a DiskRename),
 }
 
+impl<'a> DiskIntent<'a> {
+    /// The disk that was being changed.
+    #[must_use]
+    pub fn disk(self) -> &'a Volume {
+        match self {
+            Self::Create(create) => &create.disk,
+            Self::Remove(remove) => &remove.disk,
+            Self::Grow(grow) => &grow.disk,
+            Self::Rename(rename) => &rename.disk,
+        }
+    }
+}
+
 /// The storage backend for one disk template on one node.
 pub trait Storage: Send + Sync + 'static {
     /// The disk template that this backend implements.
@@ -305,17 +318,15 @@ pub trait Storage: Send + Sync + 'static {
 
 /// Implements [`Storage::recover`] with `find`, for backends whose operations are atomic. A rename
 /// always counts as not started, so it is repeated.
-pub(crate) async fn recover_by_finding(
+pub async fn recover_by_finding(
     storage: &dyn Storage,
     intent: DiskIntent<'_>,
     reads_as_zeros: bool,
 ) -> Recovery {
-    let disk = match intent {
-        DiskIntent::Create(create) => &create.disk,
-        DiskIntent::Remove(remove) => &remove.disk,
-        DiskIntent::Grow(grow) => &grow.disk,
-        DiskIntent::Rename(_) => return Recovery::NotStarted,
-    };
+    if matches!(intent, DiskIntent::Rename(_)) {
+        return Recovery::NotStarted;
+    }
+    let disk = intent.disk();
     let size_bytes = match storage.find(disk).await {
         Ok(found) => found.map(|found| found.size_bytes),
         Err(error) => {
@@ -338,7 +349,10 @@ pub(crate) async fn recover_by_finding(
 }
 
 /// Checks that the disk exists and is at least as large as configured, and returns its size.
-pub(crate) fn check_min_size(disk: &Volume, size_bytes: Option<u64>) -> Result<u64, StorageError> {
+///
+/// # Errors
+/// `NotFound` without a size, and `Conflict` if it is too small.
+pub fn check_min_size(disk: &Volume, size_bytes: Option<u64>) -> Result<u64, StorageError> {
     let location = disk.location.to_string();
     let expected_bytes = disk.size.bytes();
     match size_bytes {

@@ -7,6 +7,7 @@
 //! - Files and logical volumes: [`FileStorage`], [`LvmStorage`], [`ThinStorage`].
 //! - Replicated volumes: [`DrbdStorage`].
 //! - External storage: [`RbdStorage`], [`GlusterStorage`], [`ExtStorage`], [`BlockdevStorage`].
+//! - Backends of an embedding program: [`ProviderRouter`].
 //! - No data: [`DisklessStorage`] and [`fake`].
 //!
 //! The crate also copies images onto disks ([`ImageFile`]) and streams disks between nodes
@@ -34,6 +35,7 @@ mod file;
 mod gluster;
 mod image;
 mod lvm;
+mod provider_router;
 mod rbd;
 mod registry;
 
@@ -52,7 +54,7 @@ pub use contract::user_snapshots::UserSnapshots;
 pub use contract::volume_groups::VolumeGroups;
 pub use contract::{
     AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Providers, Storage,
-    WriteRecorder,
+    WriteRecorder, check_min_size, recover_by_finding,
 };
 pub use diskless::DisklessStorage;
 pub use drbd::DrbdStorage;
@@ -64,5 +66,6 @@ pub use file::shared_marker::SharedMarker;
 pub use gluster::GlusterStorage;
 pub use image::{ImageFile, ImageFormat, ImageProblem, find_checksum, sha256_of, verify_checksum};
 pub use lvm::{LvmStorage, ThinStorage, create_group, list_machine_disks};
+pub use provider_router::ProviderRouter;
 pub use rbd::RbdStorage;
 pub use registry::StorageRegistry;
