@@ -11,14 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_model::config::GuestSpec;
+use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::errors::FaultCode;
-use gantry_model::ids::{InstanceUuid, RunEpoch};
+use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
+use gantry_model::names::InstanceName;
+use gantry_model::params::HvParams;
 use gantry_model::rpc::calls::{
     CallOutcome, InstanceReboot, InstanceStart, InstanceStop, Recovery,
 };
 use gantry_model::rpc::report::{GuestReport, GuestState};
-use gantry_model::units::Millis;
+use gantry_model::units::{MiB, Millis};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::broadcast;
 use uuid::Uuid;
@@ -56,6 +58,44 @@ pub trait Fixture: Send {
 
     /// Kills a guest without the hypervisor's knowledge. `report` is the guest's latest report.
     fn kill_externally(&mut self, report: &GuestReport) -> BoxFuture<'_, ()>;
+}
+
+/// Describes a small guest with one disk, for [`Fixture::guest`]. Each `number` gives another
+/// guest.
+#[must_use]
+pub fn small_guest(number: u32, hvparams: HvParams) -> GuestSpec {
+    let instance = InstanceUuid(Uuid::from_u128(0xfa00_0000 + u128::from(number)));
+    let disk = Volume {
+        uuid: DiskUuid(Uuid::from_u128(0xd150_0000 + u128::from(number))),
+        instance,
+        index: 0,
+        size: MiB(1),
+        mode: DiskMode::Rw,
+        replica: None,
+        firmware: None,
+        location: DiskLocation::Fake,
+    };
+    GuestSpec {
+        instance,
+        name: InstanceName::new(&format!("guest{number}")).expect("a name"),
+        hvparams,
+        memory: MiB(16),
+        vcpus: 1,
+        disks: vec![disk],
+        nics: Vec::new(),
+        // The suite also needs an older epoch.
+        epoch: RunEpoch(5),
+        network_port: None,
+        tags: Vec::new(),
+        uid_pool: Vec::new(),
+        networks: Default::default(),
+        positions: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
+        cpu_level: 0,
+        cloud_init: None,
+        metadata: None,
+    }
 }
 
 /// Generates one test per case: `conformance_tests!(fixture; console reset pause balloon hotplug)`.

@@ -16,6 +16,9 @@ pub enum HvError {
     /// The hypervisor is not registered on this node.
     #[error("hypervisor {0} is not set up on this node")]
     NotRegistered(HypervisorKind),
+    /// The node's program has not registered an external hypervisor with this name.
+    #[error("hypervisor provider {name} is not registered on this node")]
+    NoProvider { name: String },
     /// A required program is not installed.
     #[error("{program} is not installed; install the package {package}")]
     ProgramMissing {
@@ -311,6 +314,7 @@ impl HvError {
             Self::StaleEpoch { .. } => FaultCode::StaleToken,
             Self::MayHaveRun { .. } | Self::MayHaveSwitched { .. } => FaultCode::OutcomeUnknown,
             Self::NotRegistered(_)
+            | Self::NoProvider { .. }
             | Self::ProgramMissing { .. }
             | Self::ProgramBroken { .. }
             | Self::SocketPathTooLong { .. }

@@ -38,6 +38,7 @@ pub use contract::capabilities::{
     Balloon, Capabilities, ConsoleStream, DeviceId, DiskResize, Enlarge, GraphicalConsole,
     GuestAgent, Hotplug, NewDevice, Pause, Reset, SerialConsole,
 };
+pub use contract::epoch::{outcome_for_other_epoch, outcome_without_guest, unknown_outcome};
 pub use contract::fleecing::{Fleecing, FleecingDisk, FleecingExports, FleecingRequest};
 pub use contract::live_copy::{CopyTarget, DiskCopy, Freeze, LiveCopy, Quiesce, QuiesceReason};
 pub use contract::migration::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_model::params::HypervisorKind;
+use gantry_model::params::{HvParams, HypervisorKind};
 
 use crate::contract::Hypervisor;
 use crate::error::HvError;
@@ -13,6 +13,8 @@ use crate::error::HvError;
 pub struct HypervisorRegistry {
     by_kind: BTreeMap<HypervisorKind, Arc<dyn Hypervisor>>,
     first: Option<HypervisorKind>,
+    /// The name of the hypervisor of the kind `external`.
+    provider: Option<String>,
 }
 
 impl HypervisorRegistry {
@@ -28,6 +30,34 @@ impl HypervisorRegistry {
         self.first.get_or_insert(hypervisor.kind());
         self.by_kind.insert(hypervisor.kind(), hypervisor);
         self
+    }
+
+    /// Adds the node's only hypervisor of the kind `external`. Instances select it by `name`.
+    #[must_use]
+    pub fn with_provider(self, name: &str, hypervisor: Arc<dyn Hypervisor>) -> Self {
+        Self { provider: Some(name.to_owned()), ..self.with(hypervisor) }
+    }
+
+    /// Checks that the node's external hypervisor has this name.
+    ///
+    /// # Errors
+    /// [`HvError::NoProvider`] if it has another name, or if there is none.
+    pub fn check_provider(&self, name: &str) -> Result<(), HvError> {
+        if self.provider.as_deref() == Some(name) {
+            return Ok(());
+        }
+        Err(HvError::NoProvider { name: name.to_owned() })
+    }
+
+    /// Returns the hypervisor that may run a new guest with these parameters.
+    ///
+    /// # Errors
+    /// [`HvError::NoProvider`] or [`HvError::NotRegistered`] if there is none.
+    pub fn get_for(&self, params: &HvParams) -> Result<Arc<dyn Hypervisor>, HvError> {
+        if let Some(name) = params.provider() {
+            self.check_provider(name)?;
+        }
+        self.get(params.kind())
     }
 
     /// Returns the hypervisor of this kind.

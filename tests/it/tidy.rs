@@ -198,7 +198,9 @@ fn every_covered_ganeti_row_is_documented() {
 fn every_parameter_of_a_real_hypervisor_has_an_observed_effect() {
     use gantry_model::params::HypervisorKind;
     let table = fs::read_to_string(root().join("docs/parameters.md")).expect("the table");
-    let real = HypervisorKind::ALL.into_iter().filter(|kind| *kind != HypervisorKind::Fake);
+    // The parameters of an external hypervisor have the effect that its provider gives them.
+    let not_ours = [HypervisorKind::Fake, HypervisorKind::External];
+    let real = HypervisorKind::ALL.into_iter().filter(|kind| !not_ours.contains(kind));
     let rows = real.flat_map(|kind| {
         kind.specs().iter().map(move |spec| format!("| {kind} | {} |", spec.name))
     });

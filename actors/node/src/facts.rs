@@ -230,7 +230,7 @@ async fn can_run(
     let kind = spec.hvparams.kind();
     let attempted = format!("check whether instance {} can run here", spec.name);
     let to_fault = |error| guest_fault(&error, &attempted);
-    let hypervisor = env.hypervisors.get(kind).map_err(to_fault)?;
+    let hypervisor = env.hypervisors.get_for(&spec.hvparams).map_err(to_fault)?;
     let facts = hypervisor.node_facts().await;
     if !facts.usable {
         return Ok(negative_fact(format!("hypervisor {kind} is not usable: {}", facts.version)));

@@ -11,16 +11,15 @@ use crate::error::HvError;
 pub(crate) const ENDED_GUESTS_MAX: usize = 1024;
 
 /// The recovery result if the guest's state could not be queried.
-pub(crate) fn unknown_outcome(error: &HvError, attempted: &str) -> Recovery {
+#[must_use]
+pub fn unknown_outcome(error: &HvError, attempted: &str) -> Recovery {
     Recovery::Unknown(Fault::from_error(error.code(), attempted, error).one_line())
 }
 
 /// The outcome of a start if no guest exists. `ended` holds the epoch of the last guest, and
 /// whether that guest may have executed.
-pub(crate) fn outcome_without_guest(
-    requested: RunEpoch,
-    ended: Option<(RunEpoch, bool)>,
-) -> Recovery {
+#[must_use]
+pub fn outcome_without_guest(requested: RunEpoch, ended: Option<(RunEpoch, bool)>) -> Recovery {
     match ended {
         Some((epoch, _)) if epoch > requested => outcome_for_other_epoch(requested, epoch),
         Some((epoch, true)) if epoch == requested => {
@@ -33,7 +32,8 @@ pub(crate) fn outcome_without_guest(
 
 /// The outcome of a start if another epoch was found. If that epoch is older, the start can still
 /// happen; if it is newer, the start is stale.
-pub(crate) fn outcome_for_other_epoch(requested: RunEpoch, seen: RunEpoch) -> Recovery {
+#[must_use]
+pub fn outcome_for_other_epoch(requested: RunEpoch, seen: RunEpoch) -> Recovery {
     if seen < requested {
         return Recovery::NotStarted;
     }

@@ -4,16 +4,12 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Pool;
-use gantry_hv::conformance::Fixture;
+use gantry_hv::conformance::{Fixture, small_guest};
 use gantry_hv::fake::{FakeGuestStore, FakeHypervisor};
 use gantry_hv::{Device, Hypervisor};
-use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
-use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
-use gantry_model::names::InstanceName;
+use gantry_model::config::GuestSpec;
 use gantry_model::params::FakeParams;
 use gantry_model::rpc::report::GuestReport;
-use gantry_model::units::MiB;
-use uuid::Uuid;
 
 struct FakeFixture {
     open_store: Box<dyn Fn() -> FakeGuestStore + Send>,
@@ -38,39 +34,7 @@ impl Fixture for FakeFixture {
 
     fn guest(&mut self) -> (GuestSpec, Vec<Device>) {
         self.n_guests += 1;
-        let n = u128::from(self.n_guests);
-        let instance = InstanceUuid(Uuid::from_u128(0xfa00_0000 + n));
-        let disk = Volume {
-            uuid: DiskUuid(Uuid::from_u128(0xd150_0000 + n)),
-            instance,
-            index: 0,
-            size: MiB(1),
-            mode: DiskMode::Rw,
-            replica: None,
-            firmware: None,
-            location: DiskLocation::Fake,
-        };
-        let spec = GuestSpec {
-            instance,
-            name: InstanceName::new(&format!("guest{n}")).expect("a name"),
-            hvparams: FakeParams::default().into(),
-            memory: MiB(16),
-            vcpus: 1,
-            disks: vec![disk],
-            nics: Vec::new(),
-            epoch: RunEpoch(5),
-            network_port: None,
-            tags: Vec::new(),
-            uid_pool: Vec::new(),
-            networks: Default::default(),
-            positions: Default::default(),
-            dimms: Vec::new(),
-            balloon: None,
-            cpu_level: 0,
-            cloud_init: None,
-            metadata: None,
-        };
-        (spec, vec![Device::Record])
+        (small_guest(self.n_guests, FakeParams::default().into()), vec![Device::Record])
     }
 
     fn crash(&mut self) {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::container::{ChrootParams, LxcParams};
+use super::external::ExternalParams;
 use super::fake::FakeParams;
 use super::kvm::KvmParams;
 use super::set::{Overrides, ParamSpec, ParameterSet};
@@ -269,6 +270,8 @@ hypervisors! {
     Lxc = "lxc", lxc: LxcParams;
     /// Processes with another root directory.
     Chroot = "chroot", chroot: ChrootParams;
+    /// A hypervisor that an embedding program provides.
+    External = "external", external: ExternalParams;
 }
 
 impl HypervisorKind {
@@ -317,6 +320,12 @@ impl HvParams {
         self.values().into_iter().find_map(|(known, value)| (known == name).then_some(value))
     }
 
+    /// The name of the provider, if the hypervisor is external.
+    #[must_use]
+    pub fn provider(&self) -> Option<&str> {
+        if let Self::External(params) = self { Some(&params.provider) } else { None }
+    }
+
     /// The value of `migration_mode`. Containers cannot migrate; they report the default.
     #[must_use]
     pub fn migration_mode(&self) -> MigrationMode {
@@ -325,6 +334,7 @@ impl HvParams {
             Self::XenPvm(params) => params.migration_mode,
             Self::XenHvm(params) => params.migration_mode,
             Self::Fake(params) => params.migration_mode,
+            Self::External(params) => params.migration_mode,
             Self::Lxc(_) | Self::Chroot(_) => MigrationMode::Live,
         }
     }
@@ -336,7 +346,9 @@ impl HvParams {
             Self::Kvm(params) => params.reboot_behavior,
             Self::XenPvm(params) => params.reboot_behavior,
             Self::XenHvm(params) => params.reboot_behavior,
-            Self::Fake(_) | Self::Lxc(_) | Self::Chroot(_) => RebootBehavior::Reboot,
+            Self::Fake(_) | Self::Lxc(_) | Self::Chroot(_) | Self::External(_) => {
+                RebootBehavior::Reboot
+            }
         }
     }
 

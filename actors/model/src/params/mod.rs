@@ -7,6 +7,7 @@ mod backend;
 mod choices;
 mod container;
 mod cpu_mask;
+mod external;
 mod fake;
 mod hypervisor;
 mod inherited;
@@ -30,6 +31,7 @@ pub use choices::{
 };
 pub use container::{ChrootParams, LxcParams};
 pub use cpu_mask::{CPU_MAX, CpuMask, CpuSet, NotACpuMask};
+pub use external::ExternalParams;
 pub use fake::FakeParams;
 pub use hypervisor::{
     DefaultsChange, HvOverrides, HvParams, HypervisorDefaults, HypervisorKind, HypervisorParams,

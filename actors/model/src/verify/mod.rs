@@ -25,7 +25,9 @@ use crate::units::{MiB, Timestamp};
 pub struct HealthCheck {
     /// The hypervisors that must be usable. Empty for a node that runs no guests.
     pub hypervisors: Vec<HypervisorKind>,
-    /// The directories and the volume group for new disks.
+    /// The providers of the external hypervisor that the node's instances name.
+    pub hypervisor_providers: BTreeSet<String>,
+    /// The directories and the volume group for new disks, and the storage providers in use.
     pub pools: Vec<(DiskTemplate, String)>,
     /// The disks that must exist.
     pub disks: Vec<Volume>,

@@ -124,7 +124,8 @@ impl CallHandler for InstanceStart {
         async move {
             let spec = &self.spec;
             let attempted = format!("start instance {}", spec.name);
-            let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
+            let hypervisor = env.hypervisors.get_for(&spec.hvparams);
+            let hypervisor = hypervisor.map_err(|error| guest_fault(&error, &attempted))?;
             refuse_second_guest(env, spec, &attempted).await?;
             env.cross_cluster_offers.withdraw(spec.instance);
             let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;

@@ -110,6 +110,12 @@ async fn check_hypervisors(env: &NodeEnv, check: &HealthCheck, problems: &mut Ve
         let text = format!("hypervisor {kind} is not usable: {reason}");
         problems.push(Problem::new(Code::NodeHv, text, fix));
     }
+    for name in &check.hypervisor_providers {
+        if let Err(error) = env.hypervisors.check_provider(name) {
+            let fix = "its instances need it: run the program that registers it there".to_owned();
+            problems.push(Problem::new(Code::NodeHv, error.to_string(), fix));
+        }
+    }
 }
 
 async fn check_pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {

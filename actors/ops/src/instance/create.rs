@@ -355,7 +355,10 @@ fn last_queries(
             return allocator_queries;
         }
     }
-    let plan = build_plan(op, state, facts).ok().filter(|plan| op.start && plan.may_start);
+    // Only the node can check the parameters of an external hypervisor.
+    let needs_check =
+        |plan: &Plan| (op.start && plan.may_start) || plan.spec.hvparams.provider().is_some();
+    let plan = build_plan(op, state, facts).ok().filter(needs_check);
     plan.map(|plan| (plan.node.uuid, can_run_query(&plan.spec))).into_iter().collect()
 }
 

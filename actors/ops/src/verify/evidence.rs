@@ -90,7 +90,7 @@ pub fn build_health_checks(
             let disks = instance.disks.iter().filter(|disk| depth.includes(disk));
             if let Some(check) = checks.get_mut(&node) {
                 check.disks.extend(disks.map(|disk| instance.volume(disk, node)));
-                add_providers(check, instance);
+                add_providers(check, cluster, instance);
             }
         }
         let group = state.group_of(instance.primary).zip(state.defaults_on(instance.primary));
@@ -121,7 +121,11 @@ pub fn build_health_checks(
 }
 
 /// Makes a node check that it has the providers which `instance` needs.
-fn add_providers(check: &mut HealthCheck, instance: &Instance) {
+fn add_providers(check: &mut HealthCheck, cluster: &Cluster, instance: &Instance) {
+    if instance.hypervisor() == HypervisorKind::External {
+        let hvparams = cluster.hvparams_of(instance);
+        check.hypervisor_providers.extend(hvparams.provider().map(str::to_owned));
+    }
     for provider in instance.disks.iter().filter_map(|disk| disk.location.provider()) {
         let pool = (DiskTemplate::Ext, provider.to_owned());
         if !check.pools.contains(&pool) {

@@ -168,6 +168,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "one_time_password", "hv/one_time_password", Bool;
     "pae", "PAE", Bool;
     "pci_pass", "pci_pass", Other;
+    "provider", "hv/provider", Other;
+    "provider_options", "hv/provider_options", Other;
     "reboot_behavior", "hv/reboot_behavior", Other;
     "root_path", "hv/root_path", Other;
     "scsi_controller_type", "hv/scsi_controller_type", Other;

@@ -91,10 +91,11 @@ pub(super) fn confine(
     if let Some(kind) = kind.filter(|kind| op.hypervisor.is_none_or(|requested| requested == *kind))
     {
         let values = confine_hypervisor(&mut config, op, cluster, kind, os);
-        let is_container = matches!(kind, HypervisorKind::Chroot | HypervisorKind::Lxc);
+        let may_share_kernel =
+            matches!(kind, HypervisorKind::Chroot | HypervisorKind::Lxc | HypervisorKind::External);
         if !values.is_empty() {
             options.push(format!("-H {kind}:{}", values.join(",")));
-        } else if is_container && op.hypervisor.is_none() {
+        } else if may_share_kernel && op.hypervisor.is_none() {
             options.push(format!("-H {kind}"));
         }
     }
