@@ -85,6 +85,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "gantry-runtime",
             "gantry-link",
             "gantry-client",
+            "gantry-hv",
+            "gantry-storage",
             "gantry-host",
             "gantry-wire",
         ],

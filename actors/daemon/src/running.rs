@@ -28,6 +28,7 @@ use crate::local_access::{self, LocalGroups};
 use crate::log_parts::LogParts;
 use crate::membership::NodeMembership;
 use crate::metrics::{MetricsServer, Sources};
+use crate::providers::{ProviderContext, ProviderSet};
 use crate::renewal::run_renewal;
 use crate::role_change::{RoleChanger, open_keyring};
 use crate::signer::Keyring;
@@ -55,6 +56,8 @@ pub struct NodeOptions {
     /// For tests: kill this process at a point of a node call, as `instance.start:after-effect`, or
     /// of a commit, as `commit:3:before`.
     pub crash_at: Option<String>,
+    /// The backends that the program adds.
+    pub providers: ProviderSet,
 }
 
 impl NodeOptions {
@@ -62,7 +65,8 @@ impl NodeOptions {
     #[must_use]
     pub fn new(state_dir: StateDir) -> Self {
         let groups = LocalGroups::default();
-        Self { state_dir, listen: None, groups, metrics: None, crash_at: None }
+        let providers = ProviderSet::default();
+        Self { state_dir, listen: None, groups, metrics: None, crash_at: None, providers }
     }
 }
 
@@ -162,7 +166,7 @@ impl RunningNode {
     /// - [`DaemonError::LogLost`] or [`DaemonError::JournalLost`] if the node has lost either.
     /// - [`DaemonError::Component`] if a component cannot start.
     pub async fn start(options: NodeOptions) -> Result<Self, DaemonError> {
-        let NodeOptions { state_dir, listen, groups, metrics, crash_at } = options;
+        let NodeOptions { state_dir, listen, groups, metrics, crash_at, providers } = options;
         let not_a_node = || DaemonError::NotANode { state_dir: state_dir.path().to_owned() };
         if state_dir.load_node()?.is_none() {
             state_dir.finish_leaving()?;
@@ -200,7 +204,13 @@ impl RunningNode {
             master: membership.master.clone(),
             revocations: membership.revocations.subscribe(),
             candidate: keyring.map(|signer| CandidateParts { log, signer }),
-            node_config: node_config(&state_dir, &file, crash_at, Arc::clone(&membership))?,
+            node_config: node_config(
+                &state_dir,
+                &file,
+                &providers,
+                crash_at,
+                Arc::clone(&membership),
+            )?,
             leave,
         };
         let starting = StartingNode {
@@ -390,14 +400,17 @@ fn start_metrics_server(
 fn node_config(
     state_dir: &StateDir,
     file: &NodeFile,
+    providers: &ProviderSet,
     crash_at: Option<CrashPoint>,
     membership: Arc<NodeMembership>,
 ) -> Result<NodeConfig, DaemonError> {
+    let context = ProviderContext { node: file.name.clone(), state_dir: state_dir.path().into() };
     let config = NodeConfig::new(
         file.name.clone(),
         state_dir.path(),
-        backends::build_hypervisor_registry(state_dir, file)?,
-        backends::build_storage_registry(state_dir, file)?,
+        providers
+            .register_hypervisor(backends::build_hypervisor_registry(state_dir, file)?, &context)?,
+        providers.register_storage(backends::build_storage_registry(state_dir, file)?, &context)?,
         membership,
     );
     Ok(NodeConfig { crash_points: CrashPoint::node_call_crash_points(crash_at), ..config })

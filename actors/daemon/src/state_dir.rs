@@ -16,6 +16,7 @@
 //! image-paths      where images and kernels of guests may be, if not in the usual directories
 //! guest-programs   which programs may run guests (kvm_path), if not only the usual ones; written
 //!                  by the node's administrator
+//! hypervisor-provider   the name of the external hypervisor, if a program has registered one
 //! commands.log     the commands run on this machine; rotated to commands.log.1
 //! run/             runtime files of guests; short because socket paths are limited in length
 //! fake/            the state of the fake hypervisor and storage

@@ -12,9 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_client::Client;
-use gantry_daemon::{DaemonError, InitOptions, NodeOptions, RunningNode, StateDir, init, join};
+use gantry_daemon::{
+    DaemonError, InitOptions, NodeOptions, ProviderContext, ProviderSet, RunningNode, StateDir,
+    init, join,
+};
 use gantry_host::ImagePaths;
 use gantry_host::fs::durable;
+use gantry_hv::Hypervisor;
 use gantry_link::identity::JoinToken;
 use gantry_model::config::{ClusterSettings, DiskTemplate, InstancePolicy, NicParams};
 use gantry_model::messages::TokenIssue;
@@ -22,6 +26,7 @@ use gantry_model::names::{ClusterName, NodeName};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 use gantry_model::query::{Cell, Resource};
 use gantry_model::units::Millis;
+use gantry_storage::Storage;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
@@ -46,7 +51,8 @@ const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 ///
 /// By default the cluster has one node, the fake hypervisor, and the disk templates `file`,
 /// `sharedfile`, `diskless`, `fake` and `fake-mirrored`. The cluster's settings are only used when
-/// it is created; afterwards, the opcode `ClusterSetParams` changes them.
+/// it is created; afterwards, the opcode `ClusterSetParams` changes them. Providers and hooks
+/// are not stored, and must be given at every start.
 #[must_use]
 pub struct ClusterBuilder {
     directory: PathBuf,
@@ -54,6 +60,7 @@ pub struct ClusterBuilder {
     first_port: Option<u16>,
     image_directory: Option<PathBuf>,
     settings: InitOptions,
+    providers: ProviderSet,
     on_start: StartHook,
 }
 
@@ -65,6 +72,7 @@ impl ClusterBuilder {
             first_port: None,
             image_directory: None,
             settings: default_settings(),
+            providers: ProviderSet::default(),
             on_start: Arc::new(|_: &RunningNode| {}),
         }
     }
@@ -95,6 +103,29 @@ impl ClusterBuilder {
             self.settings.policy.disk_templates.push(template);
         }
         self
+    }
+
+    /// Gives each node a hypervisor of your own, and makes it the default. `create` is called
+    /// whenever a node starts. A node has only one such hypervisor, so a second call replaces it.
+    pub fn with_hypervisor_provider<H: Hypervisor>(
+        mut self,
+        name: &str,
+        create: impl Fn(&ProviderContext) -> H + Send + Sync + 'static,
+    ) -> Self {
+        self.providers.set_hypervisor(name, create);
+        name.clone_into(&mut self.settings.hvparams.external.provider);
+        self.with_hypervisor(HypervisorKind::External)
+    }
+
+    /// Gives each node a storage backend of your own, and enables the template `ext`, whose disks
+    /// select it by `name`. `create` is called whenever a node starts.
+    pub fn with_storage_provider<S: Storage>(
+        mut self,
+        name: &str,
+        create: impl Fn(&ProviderContext) -> S + Send + Sync + 'static,
+    ) -> Self {
+        self.providers.add_storage(name, create);
+        self.with_disk_template(DiskTemplate::Ext)
     }
 
     /// Allows images and kernels from this directory only. It replaces the file `image-paths` of
@@ -225,7 +256,7 @@ impl ClusterBuilder {
                 .and_then(|path| durable::write(&list, format!("{}\n", path.display()).as_bytes()))
                 .map_err(DaemonError::context("allow the directory of the images"))?;
         }
-        Ok(NodeOptions::new(state_dir))
+        Ok(NodeOptions { providers: self.providers.clone(), ..NodeOptions::new(state_dir) })
     }
 }
 

@@ -15,13 +15,16 @@ mod nodes;
 
 pub use builder::{ClusterBuilder, NODES_MAX};
 pub use cluster::EmbeddedCluster;
+pub use futures_util::future::BoxFuture;
 pub use gantry_client as client;
 pub use gantry_client::Client;
 pub use gantry_daemon as daemon;
-pub use gantry_daemon::DaemonError;
+pub use gantry_daemon::{DaemonError, ProviderContext};
 pub use gantry_host as host;
+pub use gantry_hv as hv;
 pub use gantry_model as model;
 pub use gantry_runtime as runtime;
+pub use gantry_storage as storage;
 pub use gantry_wire as wire;
 pub use nodes::EmbeddedNode;
 

@@ -14,7 +14,7 @@ use gantry_daemon::recovery::{
     ImportOptions, has_cluster_key, import, read_journal_revision, read_log, recover,
 };
 use gantry_daemon::{
-    DaemonError, InitOptions, NodeExit, NodeFile, NodeOptions, RunningNode, StateDir,
+    DaemonError, InitOptions, NodeExit, NodeFile, NodeOptions, ProviderSet, RunningNode, StateDir,
     StateDirError, init, join, run_with_restarts, service,
 };
 use gantry_framework::machine::{
@@ -187,6 +187,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
             console: args.console_group,
         },
         crash_at: requested_crash_point(),
+        providers: ProviderSet::default(),
     };
     adopt_orphans();
     let mut serving = gantry_daemon::local_access::lock_serving_file(&options.state_dir);
