@@ -49,7 +49,7 @@ fn read_sources() -> Vec<(String, String)> {
     while let Some(dir) = pending_dirs.pop() {
         for entry in fs::read_dir(&dir).expect("a directory of ours") {
             let path = entry.expect("an entry").path();
-            if path.is_dir() && !path.ends_with("node_modules") {
+            if path.is_dir() && !path.ends_with("node_modules") && !path.ends_with("target") {
                 pending_dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let name = path.strip_prefix(&root).expect("below the root");

@@ -5,6 +5,7 @@
 
 mod build;
 mod check;
+mod embedding;
 mod lab;
 mod process;
 
@@ -45,6 +46,8 @@ enum Task {
         #[arg(allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Build and run the example of docs/embedding.md as a project outside the workspace
+    Embedding,
     /// Format and build the web interface; needs Node.js 20. Commit its dist/ folder too
     Web,
     /// Build a release and its Debian package, and test the package; needs dpkg-dev
@@ -79,6 +82,7 @@ fn run_task(task: Task) -> Result<()> {
             build::build_release("gantry")?;
             run(command(build::build_release("gantry-benches")?).args(arguments))
         }
+        Task::Embedding => embedding::run_example(),
         Task::Web => build::build_web(),
         Task::Package => build::build_package(&build::build_release("gantry")?),
     }
