@@ -36,7 +36,6 @@ use crate::tables::nbd_exports::NbdExports;
 use crate::tables::offers::Offers;
 use crate::tables::outgoing_migrations::OutgoingMigrations;
 use crate::tables::replicas::ReplicaReports;
-use crate::tables::stops::Stops;
 use crate::tasks::TaskSpawner;
 
 /// How long a node call waits for a slot in the disk pool. A flush takes milliseconds and is shared
@@ -81,8 +80,6 @@ pub(crate) struct NodeEnv {
     pub(crate) run_once_lock: tokio::sync::Mutex<()>,
     /// Held while an offline node self-fences.
     pub(crate) self_fence_lock: tokio::sync::Mutex<()>,
-    /// Guests that are being stopped.
-    pub(crate) stops: Stops,
     /// Guests that are migrating to this node.
     pub(crate) incoming_migrations: IncomingMigrations,
     /// Guests that are migrating to other nodes.
@@ -139,7 +136,6 @@ impl NodeEnv {
             health_check_lock: Arc::default(),
             run_once_lock: tokio::sync::Mutex::default(),
             self_fence_lock: tokio::sync::Mutex::default(),
-            stops: Stops::default(),
             incoming_migrations: IncomingMigrations::default(),
             outgoing_migrations: OutgoingMigrations::default(),
             offers: Offers::default(),

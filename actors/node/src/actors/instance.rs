@@ -7,6 +7,7 @@ pub(crate) mod stopping;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_hv::DeadlineHandle;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::messages::{
@@ -25,7 +26,7 @@ use super::ActorRefs;
 use super::node::NodeActor;
 use crate::calls::{
     Answer, CallActor, CallQueue, LocalOverride, enqueue_call, pause_calls, resume_calls,
-    run_local_override,
+    run_local_override, with_deadline_handle,
 };
 use crate::console::{Console, INPUT_BYTES_MAX};
 use crate::env::NodeEnv;
@@ -54,6 +55,8 @@ pub(crate) struct InstanceActor {
     pub(super) instance: InstanceUuid,
     pub(super) queue: CallQueue,
     pub(super) local_stops: Vec<LocalStop>,
+    /// Shortens or cancels the running stop, or another long call that can be canceled.
+    deadline_handle: Option<Arc<DeadlineHandle>>,
     console: Console,
     pub(super) display_connections: display::Connections,
     guest: Option<FollowedGuest>,
@@ -80,6 +83,7 @@ impl InstanceActor {
             instance,
             queue: CallQueue::new(1),
             local_stops: Vec::new(),
+            deadline_handle: None,
             console: Console::new(),
             display_connections: Default::default(),
             guest: None,
@@ -134,13 +138,15 @@ impl InstanceActor {
             return self.queue_local_override(action, forced, reply);
         }
         if matches!(action, LocalOverride::Stop { .. }) {
-            self.env.stops.begin(self.instance);
+            self.deadline_handle = Some(Arc::default());
         }
+        let deadline_handle = self.deadline_handle.clone();
         let env = Arc::clone(&self.env);
         let instance = self.instance;
         let run = async move {
             let _running = env.track_call();
-            run_local_override(&env, instance, action, forced).await
+            let overriding = run_local_override(&env, instance, action, forced);
+            with_deadline_handle(deadline_handle, overriding).await
         };
         ctx.spawn_then(run, move |actor, result, ctx| {
             actor.console.open();
@@ -152,7 +158,7 @@ impl InstanceActor {
                 node.report_local(ctx);
             });
             reply.send(result);
-            actor.env.stops.end(instance);
+            actor.deadline_handle = None;
             resume_calls(actor, ctx);
         });
     }
@@ -252,7 +258,7 @@ impl CallActor for InstanceActor {
                 | NodeCall::NodeImage(_)
                 | NodeCall::NodeBackup(_)
         ) {
-            self.env.stops.begin(self.instance);
+            self.deadline_handle = Some(Arc::default());
         }
         if matches!(message.call, NodeCall::InstanceStart(_) | NodeCall::InstanceStop(_)) {
             self.env.backups.forget(self.instance);
@@ -264,10 +270,14 @@ impl CallActor for InstanceActor {
         }
     }
 
+    fn deadline_handle(&self) -> Option<Arc<DeadlineHandle>> {
+        self.deadline_handle.clone()
+    }
+
     /// A call may change the guest without causing an event, for example by starting it paused. So
     /// both this actor and the node actor poll the guest again.
     fn on_call_ended(&mut self, message: &CallNode, _: Option<&Answer>, ctx: &mut Context<Self>) {
-        self.env.stops.end(self.instance);
+        self.deadline_handle = None;
         self.poll_guest(ctx);
         let kind = match &message.call {
             NodeCall::InstanceStart(start) => {

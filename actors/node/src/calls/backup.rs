@@ -28,6 +28,7 @@ use super::CallHandler;
 use super::disk::transfer::Failure;
 use super::disk::{ensure_not_in_use, recover_by_repeating};
 use super::exports::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
+use crate::calls::deadline::call_deadline;
 use crate::env::NodeEnv;
 
 /// The key of the call's task in `env.backups`. An instance has at most one task, so a new task
@@ -141,7 +142,7 @@ async fn advance(
             LiveStage::Fill { .. } | LiveStage::End => {}
         }
     }
-    let mut deadline = call.instance().map(|instance| env.stops.deadline(instance, DUMP_TIMEOUT));
+    let mut deadline = call.instance().map(|_| call_deadline(DUMP_TIMEOUT));
     if env.backups.lock().get(&task_key(call)).is_none_or(|(id, _)| *id != call.task_id) {
         let _replaced = env.backups.lock().remove(&task_key(call));
         let Some(work) = begin(env, call, outcome).await? else { return Ok(None) };

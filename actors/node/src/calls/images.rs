@@ -34,6 +34,7 @@ use super::exports::dump::{
 };
 use super::instance::detach_all;
 use crate::bulk::connect;
+use crate::calls::deadline::call_deadline;
 use crate::env::NodeEnv;
 use crate::storage::images::ImageFiles;
 
@@ -157,7 +158,7 @@ async fn make_raw(
     let (checksum, checksums, signature, keyring) = Default::default();
     let source =
         ImageSource { image: location.to_owned(), checksum, checksums, signature, keyring };
-    let mut deadline = env.stops.deadline(instance, DUMP_TIMEOUT);
+    let mut deadline = call_deadline(DUMP_TIMEOUT);
     let make = async {
         let mut reporter = crate::call_output::Reporter::new(&env.call_output, instance);
         while let Some(progress) = download::wait(env, image, &source, SPACE_CHECK_INTERVAL).await?
@@ -217,8 +218,7 @@ async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<Call
         let source = Source::Local(DumpReader::new(from, u64::MAX, 0));
         let copy = to.try_clone()?;
         let sink = Sink::Local(DumpWriter::new(to, DumpTarget::File));
-        copy_dump(env, source, sink, env.stops.deadline(disk.instance, DUMP_TIMEOUT).into())
-            .await?;
+        copy_dump(env, source, sink, call_deadline(DUMP_TIMEOUT).into()).await?;
         // The size of an image is a whole number of MiB.
         run_disk_io(env, move || {
             copy.set_len(copy.metadata()?.len().next_multiple_of(MiB(1).bytes()))?;
@@ -262,13 +262,7 @@ async fn fetch(
             });
             let sink = DumpWriter::new(file.await?, DumpTarget::Disk { bytes, is_blank: true });
             let source = Source::Stream(&mut stream, Some(first));
-            copy_dump(
-                env,
-                source,
-                Sink::Local(sink),
-                env.stops.deadline(instance, DUMP_TIMEOUT).into(),
-            )
-            .await?;
+            copy_dump(env, source, Sink::Local(sink), call_deadline(DUMP_TIMEOUT).into()).await?;
             let files = files.clone();
             let name = part.clone();
             let content = content.clone();

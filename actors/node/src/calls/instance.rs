@@ -25,6 +25,7 @@ use gantry_model::rpc::calls::{
 use gantry_storage::StorageError;
 
 use super::{CallHandler, disk};
+use crate::calls::deadline::call_deadline;
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::{disk_fault, guest_fault};
 use crate::storage::disk_links;
@@ -206,7 +207,7 @@ impl CallHandler for InstanceStop {
                     return Ok(CallOutcome::with_notes(vec![note]));
                 }
             }
-            let deadline = env.stops.deadline(self.instance, self.timeout.into());
+            let deadline = call_deadline(self.timeout.into());
             let stopped = hypervisor.stop(self.instance, deadline).await;
             env.resources_changed.notify_one();
             if stopped.is_ok() {

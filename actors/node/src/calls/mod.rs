@@ -7,6 +7,7 @@
 //! whether a call should be made.
 
 mod backup;
+mod deadline;
 mod disk;
 mod exports;
 mod flow;
@@ -17,6 +18,7 @@ mod os_script;
 mod queue;
 
 pub(crate) use backup::query_repository;
+pub(crate) use deadline::with_deadline_handle;
 pub(crate) use disk::grow::query_disk_capacity;
 pub(crate) use disk::mirror::query_mirror_state;
 pub(crate) use disk::storage::{query_providers, query_units as storage_units, query_volumes};

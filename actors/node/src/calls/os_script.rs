@@ -22,6 +22,7 @@ use gantry_model::rpc::calls::{CallOutcome, InstanceRunOsScript, Recovery};
 use super::CallHandler;
 use super::disk::{await_closed, ensure_not_in_use, storage_of};
 use super::instance::detach_all;
+use crate::calls::deadline::call_deadline;
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::disk_fault;
 
@@ -304,7 +305,7 @@ async fn watch(
 ) -> (FaultCode, String) {
     let log = &log_path(call, env);
     let mut previous = None;
-    let mut deadline = env.stops.deadline(call.instance, SCRIPT_TIMEOUT);
+    let mut deadline = call_deadline(SCRIPT_TIMEOUT);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         if matches!(deadline.state(), gantry_hv::DeadlineState::Canceled) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use gantry_hv::DeadlineHandle;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepId;
 use gantry_model::messages::CallNode;
@@ -12,6 +13,7 @@ use gantry_wire::TraceId;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
+use super::deadline::with_deadline_handle;
 use super::flow::{CallEnd, perform};
 use crate::env::NodeEnv;
 
@@ -94,6 +96,11 @@ pub(crate) trait CallActor: Actor {
         let _ = message;
     }
 
+    /// The handle with which this actor can shorten or cancel the call that has just started.
+    fn deadline_handle(&self) -> Option<Arc<DeadlineHandle>> {
+        None
+    }
+
     /// Called when a call has ended, before the answer is sent. `None` means an unknown outcome.
     fn on_call_ended(
         &mut self,
@@ -169,6 +176,7 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         }
         actor.queue().running.insert(message.step);
         actor.on_call_started(&message);
+        let deadline_handle = actor.deadline_handle();
         let env = Arc::clone(actor.env());
         let step = message.step;
         let call = message.call.wire_name();
@@ -177,7 +185,7 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         let answer_span = span.clone();
         let work = async move {
             let guard = env.track_call();
-            let ended = perform(&env, &message).await;
+            let ended = with_deadline_handle(deadline_handle, perform(&env, &message)).await;
             (message, ended, guard)
         };
         ctx.spawn_then(work.instrument(span), move |actor, (message, ended, guard), ctx| {

@@ -13,4 +13,3 @@ pub(crate) mod nbd_exports;
 pub(crate) mod offers;
 pub(crate) mod outgoing_migrations;
 pub(crate) mod replicas;
-pub(crate) mod stops;

@@ -3,6 +3,8 @@
 //! Only one call stops a guest at a time. A later request shortens the timeout of the running stop,
 //! and runs afterwards, when it finds the guest already down.
 
+use std::time::Duration;
+
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepId;
 use gantry_model::messages::{CallNode, Expedite, ExpediteStop};
@@ -36,7 +38,7 @@ impl InstanceActor {
     ) {
         if let LocalOverride::Stop { timeout, .. } = action
             && self.local_stops.len() < LOCAL_STOPS_MAX
-            && self.env.stops.shorten(self.instance, timeout.into())
+            && self.shorten_running_call(timeout.into())
         {
             let deadline = Instant::now() + timeout.into();
             self.local_stops.push(LocalStop { deadline, forced, reply });
@@ -44,6 +46,23 @@ impl InstanceActor {
         }
         let text = format!("a job or another user is operating on instance {}", self.instance);
         reply.send(Err(Fault::new(FaultCode::WrongState, text).into_retryable()));
+    }
+
+    /// Gives the running call at most `timeout` from now. Returns `false` if no call is running
+    /// whose deadline can change.
+    pub(crate) fn shorten_running_call(&self, timeout: Duration) -> bool {
+        let Some(handle) = &self.deadline_handle else { return false };
+        handle.shorten(timeout);
+        true
+    }
+
+    /// Cancels the running call, and answers whether that was possible.
+    fn cancel_running_call(&self, reply: Reply<bool>) {
+        if let Some(handle) = &self.deadline_handle {
+            handle.cancel();
+            return reply.send(true);
+        }
+        reply.send(self.env.outgoing_migrations.cancel(self.instance));
     }
 
     /// Runs the next queued local stop, if there is one.
@@ -74,20 +93,17 @@ impl InstanceActor {
         if let NodeCall::InstanceStop(stop) = &message.call
             && stop.epoch.is_none()
         {
-            self.env.stops.shorten(self.instance, stop.timeout.into());
+            self.shorten_running_call(stop.timeout.into());
         }
     }
 }
 
 impl Handler<ExpediteStop> for InstanceActor {
     fn handle(&mut self, message: ExpediteStop, reply: Reply<bool>, _: &mut Context<Self>) {
-        let stops = &self.env.stops;
-        reply.send(match message.expedite {
-            Expedite::KillWithin(timeout) => stops.shorten(self.instance, timeout.into()),
-            Expedite::Abort(step) if self.queue.is_running(step) => {
-                stops.cancel(self.instance) || self.env.outgoing_migrations.cancel(self.instance)
-            }
-            Expedite::Abort(step) => self.cancel_queued_call(step),
-        });
+        match message.expedite {
+            Expedite::KillWithin(timeout) => reply.send(self.shorten_running_call(timeout.into())),
+            Expedite::Abort(step) if self.queue.is_running(step) => self.cancel_running_call(reply),
+            Expedite::Abort(step) => reply.send(self.cancel_queued_call(step)),
+        }
     }
 }

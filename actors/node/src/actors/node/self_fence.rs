@@ -4,6 +4,7 @@
 //! No job calls an offline node, so this does not wait for the instance actors.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use gantry_model::errors::Fault;
 use gantry_model::messages::SelfFence;
@@ -11,7 +12,7 @@ use gantry_runtime::{Context, Handler, Reply};
 
 use super::accept_term;
 use super::guests::list_all_guests;
-use crate::actors::NodeActor;
+use crate::actors::{ActorRefs, NodeActor};
 use crate::calls::kill_guest;
 use crate::env::NodeEnv;
 
@@ -23,22 +24,29 @@ impl Handler<SelfFence> for NodeActor {
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
+        let refs = Arc::clone(&self.refs);
         let stopping = async move {
             // Do not wait for the lock: a delayed request could run when the node is online again.
             let Ok(_guard) = env.self_fence_lock.try_lock() else { return Ok(Vec::new()) };
             accept_term(&env, message.term).await?;
-            stop_all(&env).await
+            stop_all(&env, &refs).await
         };
         ctx.spawn_then(stopping, |_, stopped, _| reply.send(stopped));
     }
 }
 
 /// Stops all guests and replicas. Continues after a failure, and returns the last one.
-async fn stop_all(env: &NodeEnv) -> Result<Vec<String>, Fault> {
+async fn stop_all(env: &NodeEnv, refs: &ActorRefs) -> Result<Vec<String>, Fault> {
     let mut stopped = Vec::new();
     let mut failure = None;
     for guest in list_all_guests(env).await?.guests {
         tracing::warn!(instance = %guest.name, "killing a guest, because this node is offline");
+        // A shutdown in progress may hold the guest's lock. If its actor is gone, so is the call.
+        if let Some(actor) = refs.instance(guest.instance) {
+            let _gone = actor.act(|actor, _| {
+                actor.shorten_running_call(Duration::ZERO);
+            });
+        }
         match kill_guest(env, &guest).await {
             Ok(()) => stopped.push(format!("instance {}", guest.name)),
             Err(fault) => failure = Some(fault),

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::sources::{check_scratch, scratch_files};
 use crate::calls::backup;
+use crate::calls::deadline::call_deadline;
 use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::calls::exports::dump::{Canceled, DUMP_TIMEOUT};
 use crate::calls::instance::migration::as_progress;
@@ -72,7 +73,7 @@ pub(crate) async fn merge(
 ) -> Result<Option<progress::Progress>, Failure> {
     let hypervisor = env.hypervisors.get(live.hypervisor)?;
     let started_at = Instant::now();
-    let mut deadline = env.stops.deadline(live.instance, DUMP_TIMEOUT);
+    let mut deadline = call_deadline(DUMP_TIMEOUT);
     let mut last = Progress::default();
     for (_, disk) in &live.disks {
         while let Some(progress) = hypervisor.overlays()?.merge(live.instance, disk.uuid).await? {

@@ -31,6 +31,7 @@ use gantry_wire::ErrorChain;
 use super::open;
 use crate::bulk::connect;
 use crate::call_output::Reporter;
+use crate::calls::deadline::call_deadline;
 use crate::calls::disk::transfer::{Failure, attach_as_device, read_batch, run_disk_io};
 use crate::calls::disk::{
     await_closed, disk_label, ensure_not_in_use, recover_by_repeating, storage_of,
@@ -93,8 +94,8 @@ impl<'a> TransferControl<'a> {
         Self(DUMP_TIMEOUT.into(), None)
     }
 
-    fn for_call(env: &NodeEnv, call: &'a InstanceDump) -> Self {
-        Self(env.stops.deadline(call.disk.instance, DUMP_TIMEOUT), Some(call))
+    fn for_call(call: &'a InstanceDump) -> Self {
+        Self(call_deadline(DUMP_TIMEOUT), Some(call))
     }
 }
 
@@ -237,7 +238,7 @@ async fn export(
     bytes_max: u64,
 ) -> Result<(), Failure> {
     let dump = dump_file(call, true);
-    let control = TransferControl::for_call(env, call);
+    let control = TransferControl::for_call(call);
     if call.export_node == env.node {
         let sink =
             Sink::Local(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
@@ -273,7 +274,7 @@ async fn wait_for_read_back(size: MiB) {
 
 async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<(), Failure> {
     let dump = dump_file(call, false);
-    let control = TransferControl::for_call(env, call);
+    let control = TransferControl::for_call(call);
     if let Some(handshake) = &call.foreign {
         let (_link, mut stream) =
             super::cross_cluster::connect(handshake, Some(dump.file), call.compression).await?;

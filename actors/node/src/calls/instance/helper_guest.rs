@@ -22,6 +22,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
 use super::{attach_all, detach_all, hypervisor, refuse_second_guest};
+use crate::calls::deadline::call_deadline;
 use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::calls::exports::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
 use crate::calls::{CallHandler, images, os_script};
@@ -103,14 +104,13 @@ fn with_boot_disk(spec: &GuestSpec, image: &Path) -> GuestSpec {
 
 /// Returns when the guest has shut itself down.
 async fn await_shutdown(
-    env: &NodeEnv,
     call: &InstanceRunHelper,
     mut events: Receiver<HvEvent>,
     guest_data: Option<&GuestMetadata>,
 ) -> Result<(), Failure> {
     let started_at = Instant::now();
     let spec = &call.spec;
-    let mut deadline = env.stops.deadline(spec.instance, DUMP_TIMEOUT);
+    let mut deadline = call_deadline(DUMP_TIMEOUT);
     let has_fetched = || guest_data.is_none_or(GuestMetadata::was_fetched);
     loop {
         match tokio::time::timeout(POLL_INTERVAL, events.recv()).await {
@@ -167,7 +167,7 @@ async fn boot(
     if let Some(guest_data) = &guest_data {
         metadata::serve(env, &spec, Arc::clone(guest_data)).await?;
     }
-    await_shutdown(env, call, events, guest_data.as_deref()).await
+    await_shutdown(call, events, guest_data.as_deref()).await
 }
 
 /// Returns the last lines of the guest's console, unless the guest was given private or secret

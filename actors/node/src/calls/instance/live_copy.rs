@@ -22,6 +22,7 @@ use tokio::net::UnixStream;
 use super::live_verify::Verifier;
 use super::migration::as_progress;
 use super::{attach, hypervisor};
+use crate::calls::deadline::call_deadline;
 use crate::calls::exports::dump;
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
@@ -166,7 +167,7 @@ impl CallHandler for InstanceCopyDisks {
             match &self.stage {
                 CopyStage::Run { to, report_after } => {
                     begin(env, hypervisor, self, to.as_ref()).await?;
-                    let deadline = env.stops.deadline(instance, (*report_after).into());
+                    let deadline = call_deadline((*report_after).into());
                     if let Some(sent) = await_copies(hypervisor, instance, deadline).await? {
                         let progress = as_progress(Activity::LiveCopy, sent);
                         return Ok(Self::outcome(progress.done).with_progress(progress));
@@ -181,7 +182,7 @@ impl CallHandler for InstanceCopyDisks {
                     let verifier = Verifier { env, hypervisor, instance, to: to.as_ref() };
                     let copies = self.disks.iter().map(|(_, copy)| copy);
                     let disks: Vec<_> = originals.iter().zip(copies).collect();
-                    let deadline = env.stops.deadline(instance, (*report_after).into());
+                    let deadline = call_deadline((*report_after).into());
                     let next = verifier.verify(&disks, *offset, deadline).await;
                     if let Some(next) =
                         next.map_err(|error| dump::transfer_fault(&error, VERIFY_ERROR_CONTEXT))?

@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use super::hypervisor;
 use super::live_copy::{await_copies, release_guest};
+use crate::calls::deadline::call_deadline;
 use crate::calls::disk::{
     disk_label, ensure_not_in_use, find_hypervisor_using, recover_by_repeating,
 };
@@ -114,10 +115,7 @@ async fn take(
     if let Some(copier) = copier {
         copier.begin(instance, &copies).await.map_err(to_fault)?;
         // A shutdown that waits for this job shortens the deadline, but does not end the copy.
-        while await_copies(hypervisor, instance, env.stops.deadline(instance, COPY_TIMEOUT))
-            .await?
-            .is_some()
-        {
+        while await_copies(hypervisor, instance, call_deadline(COPY_TIMEOUT)).await?.is_some() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
