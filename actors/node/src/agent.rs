@@ -16,6 +16,7 @@ use gantry_runtime::{
 use gantry_wire::NotDelivered;
 use tokio::sync::watch;
 
+use crate::actors::hypervisor::HypervisorActors;
 use crate::actors::{ActorRefs, LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::calls::{
     ChecksumRequest, CrossClusterRequest, DiskPart, ImageCopy, receive_disk, send_checksums,
@@ -112,12 +113,14 @@ impl NodeAgent {
         config: NodeConfig,
         journal: Journal,
     ) -> Result<Self, StartError> {
-        let env = NodeEnv::new(system, config, Arc::new(journal));
+        let refs = Arc::new(ActorRefs::default());
+        let hypervisor_actors = HypervisorActors::spawn(system, &config.hypervisors, &refs);
+        let hypervisor_actors = hypervisor_actors.map_err(StartError::Spawn)?;
+        let env = NodeEnv::new(system, config, Arc::new(journal), hypervisor_actors);
         crate::storage::replicas::set_arbiters(&env);
         crate::storage::disk_links::remove_stale_links(&env).await;
         let (readiness, ready) = watch::channel(Readiness::Adopting);
         let path = node_path(env.node);
-        let refs = Arc::new(ActorRefs::default());
         let actor_env = Arc::clone(&env);
         let actor_refs = Arc::clone(&refs);
         let make = move || {
@@ -125,9 +128,8 @@ impl NodeAgent {
         };
         let actor = system.spawn(path.clone(), SpawnOptions::default(), make);
         let actor = actor.map_err(StartError::Spawn)?;
-        // These cannot be set yet, because both cells were created above.
-        let _unset = env.tasks.set(TaskSpawner::new(actor.clone()));
-        let _unset = refs.node.set(actor);
+        // This cannot be set yet, because the cell was created above.
+        let _unset = env.tasks.set(TaskSpawner::new(actor));
         if let Err(error) = wait_until_ready(ready).await {
             system.stop_and_wait(&path, OPEN_TIMEOUT).await;
             return Err(error);
@@ -201,35 +203,41 @@ impl NodeAgent {
     /// Accepts the memory and the disks of incoming migrations.
     fn accept_migrations(&self) -> Result<(), BulkError> {
         self.accept::<GuestMemory, _, _>(
-            |env, peer, header| env.incoming_migrations.check(peer, header),
-            |env, _, header, stream| {
-                let Some(tasks) = env.tasks.get() else { return };
-                let env = Arc::clone(env);
-                if let Err(error) = tasks.spawn_with(move |_| receive(env, header, stream)) {
-                    let instance = header.instance;
-                    tracing::warn!(%instance, %error, "cannot accept an incoming migration");
+            |env, peer, guest| env.hypervisor_actors.expecting(peer, guest).map(drop),
+            |env, peer, guest, stream| {
+                if let Ok(handle) = env.hypervisor_actors.expecting(peer, &guest) {
+                    receive(handle, guest, stream);
                 }
             },
         )?;
         self.accept::<GuestPages, _, _>(
-            |env, peer, header| env.incoming_migrations.check(peer, header),
-            |env, _, header, stream| receive_pages(env, header, stream),
+            |env, peer, guest| env.hypervisor_actors.expecting(peer, guest).map(drop),
+            |env, peer, guest, stream| {
+                if let Ok(handle) = env.hypervisor_actors.expecting(peer, &guest) {
+                    receive_pages(handle, guest, stream);
+                }
+            },
         )?;
         self.accept::<GuestDisk, _, _>(
-            |env, peer, header| env.incoming_migrations.disks(peer, header),
-            |env, peer, header, stream| {
-                if let Ok(disks) = env.incoming_migrations.disks(peer, &header) {
-                    receive_disk(env, disks.endpoint, stream);
+            |env, peer, guest| env.hypervisor_actors.incoming_disks(peer, guest),
+            |env, peer, guest, stream| {
+                if let Ok(handle) = env.hypervisor_actors.expecting(peer, &guest)
+                    && let Ok(disks) = env.hypervisor_actors.incoming_disks(peer, &guest)
+                {
+                    receive_disk(handle, disks.endpoint, stream);
                 }
             },
         )?;
         self.accept::<ChecksumRequest, _, _>(
-            |env, peer, request| env.incoming_migrations.device(peer, &request.guest, request.disk),
+            |env, peer, request| {
+                env.hypervisor_actors.incoming_device(peer, &request.guest, request.disk)
+            },
             |env, peer, request, stream| {
-                if let Ok(device) =
-                    env.incoming_migrations.device(peer, &request.guest, request.disk)
+                let actors = &env.hypervisor_actors;
+                if let Ok(handle) = actors.expecting(peer, &request.guest)
+                    && let Ok(device) = actors.incoming_device(peer, &request.guest, request.disk)
                 {
-                    spawn(env, send_checksums(Arc::clone(env), device, request, stream));
+                    handle.spawn(send_checksums(Arc::clone(env), device, request, stream));
                 }
             },
         )

@@ -18,10 +18,10 @@ use gantry_runtime::{BlockingClass, BlockingError, Platform, System};
 use gantry_storage::{Content, StorageRegistry};
 use tokio::sync::{Notify, watch};
 
+use crate::actors::hypervisor::HypervisorActors;
 use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
 use crate::failpoints::CrashPoints;
-use crate::faults::guest_fault;
 use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
@@ -30,11 +30,9 @@ use crate::tables::backups::BackupOperations;
 use crate::tables::cross_cluster::CrossClusterOffers;
 use crate::tables::downloads::Downloads;
 use crate::tables::grants::Grants;
-use crate::tables::incoming_migrations::IncomingMigrations;
 use crate::tables::metadata::MetadataServices;
 use crate::tables::nbd_exports::NbdExports;
 use crate::tables::offers::Offers;
-use crate::tables::outgoing_migrations::OutgoingMigrations;
 use crate::tables::replicas::ReplicaReports;
 use crate::tasks::TaskSpawner;
 
@@ -53,7 +51,10 @@ const QUICK_POOL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct NodeEnv {
     pub(crate) node: NodeUuid,
     pub(crate) name: NodeName,
+    /// For the calls of one guest, which a hypervisor that hangs or panics may take down with it.
     pub(crate) hypervisors: HypervisorRegistry,
+    /// The actors of these hypervisors, for everything else.
+    pub(crate) hypervisor_actors: HypervisorActors,
     pub(crate) storage: StorageRegistry,
     pub(crate) machine: Arc<dyn Machine>,
     pub(crate) membership: Arc<dyn Membership>,
@@ -80,10 +81,6 @@ pub(crate) struct NodeEnv {
     pub(crate) run_once_lock: tokio::sync::Mutex<()>,
     /// Held while an offline node self-fences.
     pub(crate) self_fence_lock: tokio::sync::Mutex<()>,
-    /// Guests that are migrating to this node.
-    pub(crate) incoming_migrations: IncomingMigrations,
-    /// Guests that are migrating to other nodes.
-    pub(crate) outgoing_migrations: OutgoingMigrations,
     /// Disks that other nodes may read.
     pub(crate) offers: Offers,
     /// Exports whose dumps other nodes may read or write.
@@ -109,7 +106,12 @@ pub(crate) struct NodeEnv {
 }
 
 impl NodeEnv {
-    pub(crate) fn new(system: &System, config: NodeConfig, journal: Arc<Journal>) -> Arc<Self> {
+    pub(crate) fn new(
+        system: &System,
+        config: NodeConfig,
+        journal: Arc<Journal>,
+        hypervisor_actors: HypervisorActors,
+    ) -> Arc<Self> {
         let NodeConfig { name, hypervisors, storage, machine, membership, .. } = config;
         let NodeConfig { programs, scripts, state_dir, content, .. } = config;
         let NodeConfig { can_download, master_address, crash_points, .. } = config;
@@ -117,6 +119,7 @@ impl NodeEnv {
             node: system.node().into(),
             name,
             hypervisors,
+            hypervisor_actors,
             storage,
             machine,
             membership,
@@ -136,8 +139,6 @@ impl NodeEnv {
             health_check_lock: Arc::default(),
             run_once_lock: tokio::sync::Mutex::default(),
             self_fence_lock: tokio::sync::Mutex::default(),
-            incoming_migrations: IncomingMigrations::default(),
-            outgoing_migrations: OutgoingMigrations::default(),
             offers: Offers::default(),
             grants: Grants::default(),
             backups: BackupOperations::default(),
@@ -224,14 +225,13 @@ impl NodeEnv {
         Ok(uuid::Uuid::from_u128(measured.map_err(to_fault)?.boot_id))
     }
 
-    /// Looks for the instance's guest under all hypervisors.
+    /// Looks for the instance's guest. Fails if a hypervisor that may have it does not answer.
     pub(crate) async fn find_guest(
         &self,
         instance: InstanceUuid,
     ) -> Result<Option<GuestReport>, Fault> {
-        for hypervisor in self.hypervisors.iter() {
-            let found = hypervisor.query(instance).await;
-            let found = found.map_err(|error| guest_fault(&error, "look for a guest"))?;
+        for handle in self.hypervisor_actors.candidates(instance) {
+            let found = handle.query(instance, "look for a guest").await?;
             if found.is_some() {
                 return Ok(found);
             }

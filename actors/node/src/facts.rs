@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_backup::OpenRepository;
-use gantry_hv::{GuestMemory, KernelView};
+use gantry_hv::{GuestMemory, KernelView, Resources};
 use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{DiskTemplate, GuestSpec, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::DiskUuid;
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::facts::{Fact, FactQuery};
 use gantry_model::rpc::report::{GuestReport, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
@@ -23,6 +24,7 @@ use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::actors::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT};
 use crate::calls::{
     query_disk_capacity, query_mirror_state, query_repository, query_volumes, storage_units,
 };
@@ -72,11 +74,9 @@ pub(crate) async fn gather(
 async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fact {
     let answer = match &query {
         FactQuery::Node => measure_node(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
-        FactQuery::Guest { instance, hypervisor } => match env.hypervisors.get(*hypervisor) {
-            Ok(hypervisor) => hypervisor.query(*instance).await.map(Fact::Guest),
-            Err(error) => Err(error),
+        FactQuery::Guest { instance, hypervisor } => {
+            query_guest(&env, *hypervisor, *instance).await
         }
-        .map_err(|error| guest_fault(&error, "look for the guest")),
         FactQuery::BootId => env.read_boot_id().await.map(Fact::BootId),
         FactQuery::Host { name, must_be_free } => Ok(resolve_host(name, *must_be_free).await),
         FactQuery::Movable(spec) => query_movable(&env, spec).await,
@@ -182,24 +182,33 @@ async fn resolve_host(name: &str, must_be_free: bool) -> Fact {
     Fact::Host(address.ip())
 }
 
+async fn query_guest(
+    env: &NodeEnv,
+    kind: HypervisorKind,
+    instance: InstanceUuid,
+) -> Result<Fact, Fault> {
+    let attempted = "look for the guest";
+    let handle = env.hypervisor_actors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
+    handle.query(instance, attempted).await.map(Fact::Guest)
+}
+
 async fn query_movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
     let kind = spec.hvparams.kind();
     let attempted = "check whether the guest can migrate";
-    let hypervisor = env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
-    let Some(migration) = hypervisor.capabilities().live_migration else {
+    let handle = env.hypervisor_actors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
+    let Some(migration) = handle.hypervisor.capabilities().live_migration else {
         return Err(migration_unsupported(kind, attempted));
     };
-    let found =
-        migration.check_movable(spec).await.map_err(|error| guest_fault(&error, attempted))?;
+    let found = handle.guard(GUEST_TIMEOUT, async { migration.check_movable(spec).await }).await?;
+    let found = found.map_err(|error| guest_fault(&error, attempted))?;
     Ok(Fact::Movable(found.map(Box::new)))
 }
 
 /// Lists all guests. Fails if any guest is unreadable, because it may be the one that matters.
 async fn query_guests(env: &NodeEnv) -> Result<Fact, Fault> {
     let mut reports = Vec::new();
-    for hypervisor in env.hypervisors.iter() {
-        let listing = hypervisor.list().await;
-        let listing = listing.map_err(|error| guest_fault(&error, "list the guests"))?;
+    for handle in env.hypervisor_actors.all() {
+        let listing = handle.list(ANSWER_TIMEOUT).await?;
         if let Some((instance, error)) = listing.unreadable.first_key_value() {
             return Err(guest_fault(error, &format!("query the state of guest {instance}")));
         }
@@ -218,8 +227,8 @@ async fn can_run(
     };
     // The list may be slightly stale, and contain the guest of an instance that was just removed.
     for guest in known_guests.iter().filter(|guest| has_same_name(guest)) {
-        let Ok(hypervisor) = env.hypervisors.get(guest.hypervisor) else { continue };
-        if hypervisor.query(guest.instance).await.is_ok_and(|found| found.is_some()) {
+        let found = query_guest(env, guest.hypervisor, guest.instance).await;
+        if !matches!(found, Ok(Fact::Guest(None))) {
             return Ok(negative_fact(format!(
                 "another guest named {0} runs here, and the cluster does not know it; choose \
                  another name, or run `gantry local stop --force {0}` on this node",
@@ -231,7 +240,8 @@ async fn can_run(
     let attempted = format!("check whether instance {} can run here", spec.name);
     let to_fault = |error| guest_fault(&error, &attempted);
     let hypervisor = env.hypervisors.get_for(&spec.hvparams).map_err(to_fault)?;
-    let facts = hypervisor.node_facts().await;
+    let handle = env.hypervisor_actors.get(kind).map_err(to_fault)?;
+    let facts = handle.node_facts(GUEST_TIMEOUT).await?;
     if !facts.usable {
         return Ok(negative_fact(format!("hypervisor {kind} is not usable: {}", facts.version)));
     }
@@ -253,7 +263,8 @@ async fn can_run(
             Some(_) => {}
         }
     }
-    let mut warnings = hypervisor.validate(spec).await.map_err(to_fault)?;
+    let validating = async { hypervisor.validate(spec).await };
+    let mut warnings = handle.guard(GUEST_TIMEOUT, validating).await?.map_err(to_fault)?;
     for note in facts.notes {
         if !warnings.contains(&note) {
             warnings.push(note);
@@ -359,7 +370,25 @@ pub(crate) const STARTUP_VERSION_TIMEOUT: Duration = Duration::from_millis(50);
 /// The version timeout for callers that need the complete answer and have their own deadline.
 pub(crate) const VERSION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Measures the node's resources with these guests. A hypervisor that does not report its version
+/// Asks the first hypervisor for the node's resources. If it hangs or panics, the kernel's view is
+/// used, so that the node keeps reporting and the other hypervisors can start guests.
+async fn query_resources(env: &NodeEnv, kernel: &KernelView) -> Result<Resources, Fault> {
+    let to_fault = |error| guest_fault(&error, "measure the node");
+    let Some(first) = env.hypervisors.first() else { return Ok(kernel.resources()) };
+    let handle = env.hypervisor_actors.get(first.kind()).map_err(to_fault)?;
+    if handle.fault().is_some() {
+        return Ok(kernel.resources());
+    }
+    match handle.guard(ANSWER_TIMEOUT, async { first.resources(kernel).await }).await {
+        Ok(answer) => answer.map_err(to_fault),
+        Err(fault) => {
+            tracing::warn!(reason = fault.one_line(), "using the kernel's view of the resources");
+            Ok(kernel.resources())
+        }
+    }
+}
+
+/// Measures the node's resources with these guests. A hypervisor whose first probe does not end
 /// within `version_timeout` is left out.
 pub(crate) async fn measure_node(
     env: &NodeEnv,
@@ -368,11 +397,20 @@ pub(crate) async fn measure_node(
 ) -> Result<NodeInfo, Fault> {
     let attempted = "measure the node";
     let machine = Arc::clone(&env.machine);
-    let registry = env.hypervisors.clone();
+    let mut healthy = BTreeMap::new();
+    for handle in env.hypervisor_actors.all() {
+        if handle.fault().is_none() {
+            healthy.insert(handle.kind(), Arc::clone(&handle.hypervisor));
+        }
+    }
     let measure = move || {
         let occupied = |guest: &GuestReport| match guest.pid {
             Some(pid) => machine.occupied_bytes(pid),
-            None => Some(registry.get(guest.hypervisor).ok()?.occupied_bytes(guest.instance)),
+            None => match healthy.get(&guest.hypervisor) {
+                Some(hypervisor) => Some(hypervisor.occupied_bytes(guest.instance)),
+                // All its memory then counts as still to be taken, which errs on the safe side.
+                None => Some(0),
+            },
         };
         // A guest whose process has exited uses no memory.
         let memory = |guest: &GuestReport| {
@@ -387,10 +425,10 @@ pub(crate) async fn measure_node(
     let (machine, guests) = measured
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))?;
     let mut hypervisors = Vec::new();
-    for hypervisor in env.hypervisors.iter() {
-        match tokio::time::timeout(version_timeout, hypervisor.version()).await {
-            Ok(version) => hypervisors.push((hypervisor.kind(), version)),
-            Err(_) => tracing::debug!(kind = %hypervisor.kind(), "still being probed"),
+    for handle in env.hypervisor_actors.all() {
+        match tokio::time::timeout(version_timeout, handle.version()).await {
+            Ok(version) => hypervisors.push((handle.kind(), version)),
+            Err(_) => tracing::debug!(kind = %handle.kind(), "still being probed"),
         }
     }
     let migratable = env
@@ -398,12 +436,7 @@ pub(crate) async fn measure_node(
         .iter()
         .filter(|hypervisor| hypervisor.capabilities().live_migration.is_some());
     let kernel = KernelView { machine, guests };
-    let resources = match env.hypervisors.first() {
-        Some(first) => {
-            first.resources(&kernel).await.map_err(|error| guest_fault(&error, attempted))?
-        }
-        None => kernel.resources(),
-    };
+    let resources = query_resources(env, &kernel).await?;
     Ok(NodeInfo {
         memory_total: resources.memory_total,
         memory_free: resources.memory_free,

@@ -25,7 +25,7 @@ impl Client {
     /// whether a master is reachable, which takes seconds if none is.
     ///
     /// # Errors
-    /// [`ClientError::Fault`] if a hypervisor cannot list its guests, and [`ClientError::Ask`] if
+    /// [`ClientError::Fault`] if the node cannot read its journal, and [`ClientError::Ask`] if
     /// there is no reply.
     pub async fn list_local_guests(&self, check_master: bool) -> Result<LocalGuests, ClientError> {
         let message = QueryLocalGuests { check_master };

@@ -91,6 +91,12 @@ pub fn master_ip_path(node: NodeUuid) -> ActorPath {
     crate::rpc::calls::path(&format!("/node/{node}/master-ip"))
 }
 
+/// `/node/<uuid>/hv/<kind>`: the actor that watches one hypervisor of a node.
+#[must_use]
+pub fn hypervisor_path(node: NodeUuid, kind: crate::params::HypervisorKind) -> ActorPath {
+    crate::rpc::calls::path(&format!("/node/{node}/hv/{kind}"))
+}
+
 /// `/job/<id>`: the actor of a job.
 #[must_use]
 pub fn job_path(job: JobId) -> ActorPath {

@@ -151,12 +151,12 @@ impl InstanceActor {
         ctx.spawn_then(run, move |actor, result, ctx| {
             actor.console.open();
             actor.poll_guest(ctx);
-            // Any record of an earlier shutdown of the guest is obsolete now.
-            actor.notify_node(move |node, ctx| {
-                node.clear_user_shutdown(instance, ctx);
-                node.list_guests(ctx);
-                node.report_local(ctx);
-            });
+            for handle in actor.env.hypervisor_actors.candidates(instance) {
+                // Any record of an earlier shutdown of the guest is obsolete now.
+                handle.forget_user_shutdown(instance);
+                handle.poll_guest(instance);
+            }
+            actor.notify_node(|node, ctx| node.report_local(ctx));
             reply.send(result);
             actor.deadline_handle = None;
             resume_calls(actor, ctx);
@@ -265,8 +265,7 @@ impl CallActor for InstanceActor {
         }
         if !matches!(message.call, NodeCall::InstanceMigrate(_)) {
             // Any other call means that a pending migration is over.
-            self.env.outgoing_migrations.end(self.instance);
-            self.env.incoming_migrations.forget(self.instance);
+            self.env.hypervisor_actors.end_migrations(self.instance);
         }
     }
 
@@ -275,7 +274,7 @@ impl CallActor for InstanceActor {
     }
 
     /// A call may change the guest without causing an event, for example by starting it paused. So
-    /// both this actor and the node actor poll the guest again.
+    /// both this actor and the hypervisor actor poll the guest again.
     fn on_call_ended(&mut self, message: &CallNode, _: Option<&Answer>, ctx: &mut Context<Self>) {
         self.deadline_handle = None;
         self.poll_guest(ctx);
@@ -297,14 +296,12 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceRunHelper(helper) => helper.spec.hvparams.kind(),
             _ => return,
         };
-        let instance = self.instance;
-        let stopped = matches!(message.call, NodeCall::InstanceStop(_));
-        self.notify_node(move |node, ctx| {
-            if stopped {
-                node.clear_user_shutdown(instance, ctx);
-            }
-            node.poll_guest(kind, instance, ctx);
-        });
+        // A hypervisor that is not set up on this node has no guests.
+        let Ok(handle) = self.env.hypervisor_actors.get(kind) else { return };
+        if matches!(message.call, NodeCall::InstanceStop(_)) {
+            handle.forget_user_shutdown(self.instance);
+        }
+        handle.poll_guest(self.instance);
     }
 
     fn on_idle(&mut self, ctx: &mut Context<Self>) {
@@ -341,7 +338,7 @@ impl Handler<ReadConsole> for InstanceActor {
             if !chunk.closed || !chunk.bytes.is_empty() {
                 return chunk;
             }
-            console.restore(&env.hypervisors, instance).await;
+            console.restore(&env.hypervisor_actors, instance).await;
             console.read(message.offset, deadline).await
         };
         ctx.spawn_then(read, move |actor, chunk, _| {

@@ -1,8 +1,11 @@
 //! The break-glass actor at `/local`, for operating this node without a master.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use gantry_hv::Listing;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{
@@ -10,14 +13,15 @@ use gantry_model::messages::{
     QueryThisNode, QueryVolumeDetails, ReadConsole, ReadLocalConsole, StartLocally, StopLocally,
     WriteConsole, WriteLocalConsole, cluster_path,
 };
+use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::report::GuestReport;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, System};
 use gantry_wire::{ErrorChain, Message};
 
 use super::ActorRefs;
 use super::activate::activate;
+use super::hypervisor::HypervisorHandle;
 use super::instance::InstanceActor;
-use super::node::guests::{AllGuests, list_all_guests};
 use crate::calls::LocalOverride;
 use crate::env::NodeEnv;
 use crate::journal::LastStart;
@@ -26,6 +30,10 @@ use crate::journal::LastStart;
 /// other Raft members, or two seconds if the leader changes. A shorter timeout would take a slow
 /// master for dead and allow a local override; a longer one delays operators who have no master.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long a hypervisor may take to list its guests. The client waits 10 s, so a higher value
+/// would lose the whole list; a lower one shows the guests of a busy node as unknown.
+const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The result of a local override: notes for the operator, or a fault.
 type OverrideResult = Result<Vec<String>, Fault>;
@@ -119,19 +127,60 @@ async fn check_master(system: &System) -> MasterReachability {
     MasterReachability::Unreachable { reason }
 }
 
+/// The guests of all hypervisors.
+#[derive(Default)]
+struct LocalListing {
+    /// For a hypervisor that has failed, these are the guests that were seen last.
+    guests: Vec<GuestReport>,
+    /// Why the state of a guest is unknown.
+    unreadable: BTreeMap<InstanceUuid, String>,
+    /// Why the state of all guests of a hypervisor is unknown.
+    failures: BTreeMap<HypervisorKind, String>,
+}
+
+async fn list_all_guests(env: &NodeEnv) -> LocalListing {
+    let handles = env.hypervisor_actors.all();
+    let results = join_all(handles.iter().map(list_guests)).await;
+    let mut all = LocalListing::default();
+    for (handle, result) in handles.iter().zip(results) {
+        match result {
+            Ok(listing) => {
+                all.guests.extend(listing.guests);
+                for (instance, error) in listing.unreadable {
+                    all.unreadable.insert(instance, ErrorChain(&error).to_string());
+                }
+            }
+            Err(fault) => {
+                all.guests.extend(handle.last_known_guests());
+                all.failures.insert(handle.kind(), fault.one_line());
+            }
+        }
+    }
+    all
+}
+
+/// Does not wait for a hypervisor that is known to fail, because the operator is in a hurry.
+async fn list_guests(handle: &HypervisorHandle) -> Result<Listing, Fault> {
+    match handle.fault() {
+        Some(fault) => Err(fault),
+        None => handle.list(LIST_TIMEOUT).await,
+    }
+}
+
 /// Merges the running guests and the recorded starts into one row per instance, sorted by name.
-fn build_guest_rows(listing: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
-    let AllGuests { guests, unreadable } = listing;
+fn build_guest_rows(listing: LocalListing, starts: Vec<LastStart>) -> Vec<LocalGuest> {
+    let LocalListing { guests, unreadable, failures } = listing;
     let last_start = |id: InstanceUuid| starts.iter().find(|start| start.spec.instance == id);
     let running_row = |guest: GuestReport| {
         let start = last_start(guest.instance);
         let current_start = start.filter(|start| start.spec.epoch == guest.epoch);
+        let failure = failures.get(&guest.hypervisor);
         LocalGuest {
             instance: guest.instance,
             name: guest.name,
             hypervisor: guest.hypervisor,
-            state: Some(guest.state),
-            unreadable: None,
+            state: failure.is_none().then_some(guest.state),
+            unreadable: failure.cloned(),
             epoch: guest.epoch,
             since: current_start.map(|start| start.at),
             startable: start.is_some(),
@@ -143,13 +192,13 @@ fn build_guest_rows(listing: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGues
         if rows.iter().any(|row| row.instance == id) {
             continue;
         }
-        let reason = unreadable.iter().find(|guest| guest.instance == id);
+        let reason = unreadable.get(&id).or(failures.get(&start.spec.hvparams.kind()));
         rows.push(LocalGuest {
             instance: id,
             name: start.spec.name.clone(),
             hypervisor: start.spec.hvparams.kind(),
             state: None,
-            unreadable: reason.map(|guest| guest.reason.clone()),
+            unreadable: reason.cloned(),
             epoch: start.spec.epoch,
             since: Some(start.at),
             startable: true,
@@ -198,7 +247,7 @@ impl Handler<QueryLocalGuests> for LocalActor {
             Ok(LocalGuests {
                 node: env.name.clone(),
                 master,
-                guests: build_guest_rows(listing?, starts),
+                guests: build_guest_rows(listing, starts),
             })
         };
         ctx.spawn_then(query, |_, guests, _| reply.send(guests));

@@ -1,4 +1,5 @@
 //! The actors of a node: `/node/<uuid>`, `/instance/<uuid>`, `/instance/<uuid>/disk/<n>`,
+//! `/node/<uuid>/hv/<kind>`,
 //! `/node/<uuid>/master-ip`, and `/local`, which serves local operators when there is no master.
 //!
 //! The actors turn messages into calls, and hypervisor events into reports. Their shared state is
@@ -6,6 +7,7 @@
 
 mod activate;
 mod disk;
+pub(crate) mod hypervisor;
 mod instance;
 mod local;
 mod master_ip;

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use gantry_hv::HvEvent;
 use gantry_model::errors::Fault;
 use gantry_model::ids::MasterTerm;
 use gantry_model::messages::{
@@ -21,22 +20,21 @@ use gantry_model::messages::{
     MoveToCluster, PutFile, QueryFlight, QueryLinks, QueryUsage, QueryUsageHistory, RunOnce,
     RunShell, SelfFence, TermInstalled,
 };
-use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{CallTarget, NodeCall};
 use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::NodeInfo;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, TimerHandle};
-use guests::{AllGuests, GuestPolls, list_all_guests};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 
 use super::ActorRefs;
+use super::hypervisor::AllGuests;
 use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call};
 use crate::env::NodeEnv;
 use crate::facts;
 use crate::feed::{FeedEvent, FeedState};
 
-/// Initial and maximum backoff when adopting guests fails at startup. Shorter delays would query a
-/// starting hypervisor too often; longer ones would keep the node out of the cluster for longer.
+/// Initial and maximum backoff when adopting guests fails at startup. Shorter delays would flood
+/// the log; longer ones would keep the node out of the cluster for longer.
 const ADOPT_RETRY_FIRST: Duration = Duration::from_millis(200);
 const ADOPT_RETRY_MAX: Duration = Duration::from_secs(10);
 
@@ -66,11 +64,9 @@ pub(crate) struct NodeActor {
     pub(super) queue: CallQueue,
     /// `None` until the guests are adopted: messages are held back until then.
     pub(super) feed: Option<FeedState>,
-    pub(super) polls: GuestPolls,
     pub(super) measuring: bool,
     pub(super) usage: crate::usage::UsageRecorder,
     pub(super) measure_timer: Option<TimerHandle>,
-    pub(super) relist_timer: Option<TimerHandle>,
     pub(super) local_report_timer: Option<TimerHandle>,
     /// The newest master term that this node has seen since it started.
     term: Option<MasterTerm>,
@@ -88,11 +84,9 @@ impl NodeActor {
             refs,
             queue: CallQueue::new(CALLS_WAITING_MAX),
             feed: None,
-            polls: GuestPolls::default(),
             measuring: false,
             usage: Default::default(),
             measure_timer: None,
-            relist_timer: None,
             local_report_timer: None,
             term: None,
             readiness,
@@ -103,7 +97,7 @@ impl NodeActor {
     fn adopt(&mut self, backoff: Duration, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         ctx.hold_then(discover_node(env), move |actor, result, ctx| match result {
-            Ok((info, listing)) => actor.finish_adoption(info, listing, ctx),
+            Ok(info) => actor.finish_adoption(info, ctx),
             Err(fault) => {
                 let reason = fault.one_line();
                 tracing::error!(
@@ -119,10 +113,9 @@ impl NodeActor {
         });
     }
 
-    fn finish_adoption(&mut self, info: NodeInfo, listing: AllGuests, ctx: &mut Context<Self>) {
-        let AllGuests { guests, unreadable } = listing;
+    fn finish_adoption(&mut self, info: NodeInfo, ctx: &mut Context<Self>) {
+        let AllGuests { guests, unreadable } = self.env.hypervisor_actors.last_known_guests();
         tracing::info!(n_guests = guests.len(), "guests were adopted");
-        self.log_unreadable(&unreadable);
         for guest in &guests {
             self.notify_instance(guest.instance, true, ctx);
         }
@@ -134,35 +127,9 @@ impl NodeActor {
         if is_info_incomplete {
             self.measure(ctx);
         }
-        self.relist_later(ctx);
         self.schedule_usage_sample(monitoring::SAMPLE_INTERVAL_FIRST, ctx);
         self.report_local_later(ctx);
         self.readiness.send_replace(Readiness::Ready);
-    }
-
-    /// Follows the events of one hypervisor.
-    fn follow_hypervisor(
-        &self,
-        kind: HypervisorKind,
-        mut events: broadcast::Receiver<HvEvent>,
-        ctx: &mut Context<Self>,
-    ) {
-        let next = async move {
-            let event = events.recv().await;
-            (events, event)
-        };
-        ctx.spawn_then(next, move |actor, (events, event), ctx| {
-            match event {
-                Ok(event) => actor.handle_guest_event(kind, &event, ctx),
-                Err(broadcast::error::RecvError::Lagged(n_missed)) => {
-                    tracing::info!(%kind, n_missed, "events of guests were missed");
-                    actor.list_guests(ctx);
-                }
-                // The hypervisor was dropped with the node's configuration; no more events follow.
-                Err(broadcast::error::RecvError::Closed) => return,
-            }
-            actor.follow_hypervisor(kind, events, ctx);
-        });
     }
 
     /// Reports to a new leader immediately, because it knows nothing about this node.
@@ -184,10 +151,15 @@ impl NodeActor {
     }
 }
 
-async fn discover_node(env: Arc<NodeEnv>) -> Result<(NodeInfo, AllGuests), Fault> {
-    let listing = list_all_guests(&env).await?;
-    let guests = listing.guests.iter().cloned().map(Arc::new).collect();
-    Ok((facts::measure_node(&env, guests, facts::STARTUP_VERSION_TIMEOUT).await?, listing))
+/// Waits until each hypervisor has listed its guests once in this run of the daemon, and measures
+/// the node. Without that listing, a report would show the guests of a hypervisor as down.
+async fn discover_node(env: Arc<NodeEnv>) -> Result<NodeInfo, Fault> {
+    for handle in env.hypervisor_actors.all() {
+        handle.wait_until_adopted().await?;
+    }
+    let known = env.hypervisor_actors.last_known_guests();
+    let guests = known.guests.into_iter().map(Arc::new).collect();
+    facts::measure_node(&env, guests, facts::STARTUP_VERSION_TIMEOUT).await
 }
 
 impl Actor for NodeActor {
@@ -213,10 +185,8 @@ impl Actor for NodeActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.readiness.send_replace(Readiness::Adopting);
-        // Subscribe before listing the guests, so that no change in between is missed.
-        for hypervisor in self.env.hypervisors.iter() {
-            self.follow_hypervisor(hypervisor.kind(), hypervisor.events(), ctx);
-        }
+        // Set this before reading the guests, so that no change in between is missed.
+        self.refs.node.get_or_init(|| ctx.local());
         self.adopt(ADOPT_RETRY_FIRST, ctx);
     }
 }

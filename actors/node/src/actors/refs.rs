@@ -12,7 +12,7 @@ use super::{InstanceActor, NodeActor};
 /// Refs to the actors of this node.
 #[derive(Default)]
 pub(crate) struct ActorRefs {
-    /// The node actor, which is told of guest changes that cause no hypervisor event.
+    /// The node actor, which is told when guests change. It sets this when it starts.
     pub(crate) node: OnceLock<LocalRef<NodeActor>>,
     /// The live instance actors, which are told of their guests' events.
     instances: Mutex<BTreeMap<InstanceUuid, LocalRef<InstanceActor>>>,

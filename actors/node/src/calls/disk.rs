@@ -254,9 +254,9 @@ pub(super) async fn find_hypervisor_using(
     disk: &Volume,
     attempted: &str,
 ) -> Result<Option<gantry_model::params::HypervisorKind>, Fault> {
-    for hypervisor in env.hypervisors.iter() {
-        let running = hypervisor.query(disk.instance).await;
-        let running = running.map_err(|error| guest_fault(&error, attempted))?;
+    for handle in env.hypervisor_actors.candidates(disk.instance) {
+        let hypervisor = &handle.hypervisor;
+        let running = handle.query(disk.instance, attempted).await?;
         let uses_disk = match (running, hypervisor.capabilities().hotplug) {
             (None, _) => false,
             (Some(_), None) => true,

@@ -25,6 +25,7 @@ use gantry_model::rpc::calls::{
 use gantry_storage::StorageError;
 
 use super::{CallHandler, disk};
+use crate::actors::hypervisor::HypervisorHandle;
 use crate::calls::deadline::call_deadline;
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::{disk_fault, guest_fault};
@@ -36,6 +37,14 @@ pub(super) fn hypervisor(
     attempted: &str,
 ) -> Result<Arc<dyn Hypervisor>, Fault> {
     env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))
+}
+
+pub(super) fn hypervisor_handle<'a>(
+    env: &'a NodeEnv,
+    kind: HypervisorKind,
+    attempted: &str,
+) -> Result<&'a HypervisorHandle, Fault> {
+    env.hypervisor_actors.get(kind).map_err(|error| guest_fault(&error, attempted))
 }
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: GuestIntent<'_>) -> Recovery {
@@ -169,15 +178,17 @@ impl CallHandler for InstanceStart {
 /// Fails if the instance already runs on this node, under another hypervisor or epoch. Each
 /// hypervisor checks its own guests again when it starts one; checking here first also avoids
 /// attaching disks needlessly.
+///
+/// This also announces the guest to the actor of its hypervisor, so it must precede every start.
 pub(super) async fn refuse_second_guest(
     env: &NodeEnv,
     spec: &GuestSpec,
     attempted: &str,
 ) -> Result<(), Fault> {
-    for hypervisor in env.hypervisors.iter() {
-        let running = hypervisor.query(spec.instance).await;
-        let running = running.map_err(|error| guest_fault(&error, attempted))?;
-        let Some(report) = running else { continue };
+    let own = hypervisor_handle(env, spec.hvparams.kind(), attempted)?;
+    own.announce_guest(spec.instance).await.map_err(|fault| fault.context(attempted))?;
+    for handle in env.hypervisor_actors.candidates(spec.instance) {
+        let Some(report) = handle.query(spec.instance, attempted).await? else { continue };
         if report.hypervisor != spec.hvparams.kind() {
             let text = format!("it runs under hypervisor {}", report.hypervisor);
             return Err(Fault::new(FaultCode::WrongState, text).context(attempted));

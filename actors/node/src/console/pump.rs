@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gantry_hv::{ConsoleStream, HvError, Hypervisor, HypervisorRegistry, read_chunk};
+use gantry_hv::{ConsoleStream, HvError, Hypervisor, read_chunk};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ConsoleChunk;
@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::ConsoleRing;
+use crate::actors::hypervisor::{ANSWER_TIMEOUT, HypervisorActors};
 use crate::faults::guest_fault;
 
 /// The maximum size of the input in one message; a pasted screen fits. A lower value would split
@@ -81,13 +82,15 @@ impl Console {
     }
 
     /// Loads the last output of a guest that exited before this console was created.
-    pub(crate) async fn restore(&self, hypervisors: &HypervisorRegistry, instance: InstanceUuid) {
+    pub(crate) async fn restore(&self, hypervisors: &HypervisorActors, instance: InstanceUuid) {
         let is_empty = || self.with_output(|output| output.ring.end() == 0);
-        for hypervisor in hypervisors.iter() {
-            let Some(serial) = hypervisor.capabilities().console.filter(|_| is_empty()) else {
+        for handle in hypervisors.all() {
+            let console = handle.hypervisor.capabilities().console;
+            let Some(serial) = console.filter(|_| is_empty() && handle.fault().is_none()) else {
                 continue;
             };
-            let last = serial.last_output(instance).await;
+            let request = async { serial.last_output(instance).await };
+            let Ok(last) = handle.guard(ANSWER_TIMEOUT, request).await else { continue };
             if is_empty() {
                 self.push(&last);
             }

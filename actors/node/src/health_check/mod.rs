@@ -18,6 +18,7 @@ use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport, Problem}
 use gantry_storage::StorageError;
 use gantry_wire::ErrorChain;
 
+use crate::actors::hypervisor::ANSWER_TIMEOUT;
 use crate::env::NodeEnv;
 
 /// How many disks are checked at once. A lower value takes too long with Ceph, which runs a program
@@ -92,11 +93,21 @@ fn failed_check(code: Code, reason: &dyn std::fmt::Display) -> Problem {
 
 async fn check_hypervisors(env: &NodeEnv, check: &HealthCheck, problems: &mut Vec<Problem>) {
     for kind in &check.hypervisors {
-        let reason = match env.hypervisors.get(*kind) {
-            Ok(hypervisor) => match hypervisor.node_facts().await {
-                facts if facts.usable => continue,
-                facts => facts.version,
-            },
+        let reason = match env.hypervisor_actors.get(*kind) {
+            Ok(handle) => {
+                let facts = match handle.fault() {
+                    Some(fault) => Err(fault),
+                    None => handle.node_facts(ANSWER_TIMEOUT).await,
+                };
+                match facts {
+                    Ok(facts) if facts.usable => continue,
+                    Ok(facts) => facts.version,
+                    Err(fault) => {
+                        problems.push(failed_check(Code::NodeHv, &fault.one_line()));
+                        continue;
+                    }
+                }
+            }
             Err(error) => ErrorChain(&error).to_string(),
         };
         let others = check.hypervisors.iter().filter(|other| *other != kind);

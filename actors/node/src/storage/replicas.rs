@@ -12,6 +12,7 @@ use gantry_storage::{Arbiter, Mirror, ObservedReplica, StorageError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::actors::hypervisor::GUEST_TIMEOUT;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 use crate::tables::replicas::LastReport;
@@ -242,7 +243,7 @@ async fn end_suspensions(
     match verdict {
         ReplicaVerdict::Recorded | ReplicaVerdict::Unknown => {}
         ReplicaVerdict::Obsolete | ReplicaVerdict::Refused(_) => return Ok(()),
-        ReplicaVerdict::Superseded(instance) => kill_guest(env, *instance).await,
+        ReplicaVerdict::Superseded(instance) => kill_guest(env, *instance).await?,
     }
     tracing::warn!(disk = %replica.status.disk, "a replica continues without its peer");
     for suspension in &replica.suspensions {
@@ -252,15 +253,18 @@ async fn end_suspensions(
 }
 
 /// Kills a guest, which must not see its suspended writes complete. Its process cannot exit until
-/// they do, so the stop is expected to fail after it has sent its signal.
-async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) {
+/// they do, so the stop is expected to fail after it has sent its signal. If the hypervisor does
+/// not answer at all, the signal may not have been sent, and this fails.
+async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) -> Result<(), Fault> {
     tracing::warn!(%instance, "killing a suspended guest whose instance has failed over");
-    for hypervisor in env.hypervisors.iter() {
-        if let Err(error) = hypervisor.stop(instance, Duration::ZERO.into()).await {
+    for handle in env.hypervisor_actors.candidates(instance) {
+        let request = async { handle.hypervisor.stop(instance, Duration::ZERO.into()).await };
+        if let Err(error) = handle.guard(GUEST_TIMEOUT, request).await? {
             let reason = guest_fault(&error, "kill the guest").one_line();
             tracing::debug!(%instance, reason, "a suspended guest has not ended yet");
         }
     }
+    Ok(())
 }
 
 /// Sends the report through the node's actor, because [`NodeEnv`] holds no actor system.

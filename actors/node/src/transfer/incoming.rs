@@ -1,23 +1,20 @@
 //! Receives the memory of an incoming guest through a bulk stream from its source node.
 //!
 //! The stream carries the source hypervisor's output to this node's hypervisor. Only the node that
-//! the master has named may open it, and only once. A restarted daemon expects no migrations, so
-//! the migration fails and the guest stays where it is. With post-copy the stream is bidirectional,
-//! and the source node may open further streams.
+//! the master has named may open it, and only once. The hypervisor actor runs it. A restarted
+//! daemon or actor expects no migrations, so the migration fails and the guest stays where it is.
+//! With post-copy the stream is bidirectional, and the source node may open further streams.
 //!
 //! The master, not this module, decides whether the guest may run here.
 
-use std::sync::Arc;
-
-use gantry_hv::{Endpoint, HvError, MigrationChannel};
+use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationChannel};
 use gantry_link::{BulkError, BulkStream};
 use gantry_runtime::BulkKind;
 use gantry_wire::{Access, ErrorChain};
 use tokio::io::AsyncWriteExt;
 
-use crate::env::NodeEnv;
-use crate::tables::incoming_migrations::{IncomingGuest, IncomingMigration};
-use crate::transfer::tunnel::{Tunnels, require_post_copy, run_tunnel};
+use crate::actors::hypervisor::{HypervisorHandle, IncomingGuest};
+use crate::transfer::tunnel::{log_failure, require_post_copy, run_tunnel};
 
 /// The bulk stream for the memory of a migrating guest.
 pub(crate) struct GuestMemory;
@@ -59,17 +56,27 @@ enum ReceiveError {
 }
 
 /// Forwards a guest's memory to the hypervisor until the source node has sent everything.
-pub(crate) async fn receive(env: Arc<NodeEnv>, guest: IncomingGuest, mut stream: BulkStream) {
+pub(crate) fn receive(handle: &HypervisorHandle, guest: IncomingGuest, stream: BulkStream) {
+    handle.receive_guest(guest, move |hypervisor, migration| async move {
+        if let Some(endpoint) = &migration.endpoint {
+            receive_memory(&*hypervisor, endpoint, guest, stream).await;
+        }
+    });
+}
+
+async fn receive_memory(
+    hypervisor: &dyn Hypervisor,
+    endpoint: &Endpoint,
+    guest: IncomingGuest,
+    mut stream: BulkStream,
+) {
     let instance = guest.instance;
-    // Another stream may have claimed the migration first.
-    let Some(migration) = env.incoming_migrations.take(instance) else { return };
-    let Some(endpoint) = &migration.endpoint else { return };
     let received = forward_to_hypervisor(endpoint, &mut stream).await;
     let Err(error) = received else {
         return tracing::info!(%instance, "the memory of a guest has arrived");
     };
     tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
-    if let Some(reason) = fetch_exit_reason(&env, &migration, guest).await {
+    if let Some(reason) = fetch_exit_reason(hypervisor, guest).await {
         // The reason is for the job log. Without it, the source node still notices the failure.
         let sent = stream.writer.write(reason.into_bytes().into()).await;
         if sent.is_ok() {
@@ -79,18 +86,17 @@ pub(crate) async fn receive(env: Arc<NodeEnv>, guest: IncomingGuest, mut stream:
 }
 
 /// Connects a post-copy stream to the hypervisor.
-pub(crate) fn receive_pages(env: &NodeEnv, guest: IncomingGuest, stream: BulkStream) {
-    let Some(migration) = env.incoming_migrations.take(guest.instance) else { return };
-    let hypervisors = env.hypervisors.clone();
-    Tunnels::new(env).keep_open(async move {
-        let socket = match &migration.endpoint {
-            Some(endpoint) => endpoint.open().await?,
-            None => {
-                let hypervisor = hypervisors.get(migration.hypervisor)?;
-                require_post_copy(&*hypervisor)?.reconnect(guest.instance, guest.epoch).await?
-            }
-        };
-        run_tunnel(socket, stream).await
+pub(crate) fn receive_pages(handle: &HypervisorHandle, guest: IncomingGuest, stream: BulkStream) {
+    handle.receive_guest(guest, move |hypervisor, migration| {
+        log_failure(async move {
+            let socket = match &migration.endpoint {
+                Some(endpoint) => endpoint.open().await?,
+                None => {
+                    require_post_copy(&*hypervisor)?.reconnect(guest.instance, guest.epoch).await?
+                }
+            };
+            run_tunnel(socket, stream).await
+        })
     });
 }
 
@@ -106,12 +112,7 @@ async fn forward_to_hypervisor(
 }
 
 /// Returns the hypervisor's error message for a guest that exited instead of accepting its memory.
-async fn fetch_exit_reason(
-    env: &NodeEnv,
-    migration: &IncomingMigration,
-    guest: IncomingGuest,
-) -> Option<String> {
-    let hypervisor = env.hypervisors.get(migration.hypervisor).ok()?;
+async fn fetch_exit_reason(hypervisor: &dyn Hypervisor, guest: IncomingGuest) -> Option<String> {
     if !matches!(hypervisor.query(guest.instance).await, Ok(None)) {
         return None;
     }

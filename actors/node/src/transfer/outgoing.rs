@@ -1,7 +1,7 @@
 //! Sends the memory of a migrating guest to its target node.
 //!
-//! A migration may take hours, so its call returns periodically to report progress. Between two
-//! calls the future is parked in [`crate::tables::outgoing_migrations`]. Dropping the future closes
+//! A migration may take hours, so its call returns periodically to report progress. The
+//! hypervisor actor runs the future, and parks it between two calls. Dropping the future closes
 //! the connection and ends the migration, and the guest stays here. Only a post-copy connection
 //! outlives the future, because the guest needs it between calls too.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{HvError, Hypervisor, MigrationChannel, OutgoingMigration, Progress};
+use gantry_hv::{HvError, Hypervisor, MigrationChannel, OutgoingMigration};
 use gantry_link::{BulkError, BulkStream};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
@@ -20,11 +20,10 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 
+use crate::actors::hypervisor::{HypervisorHandle, IncomingGuest, MigrationFuture, SendOutcome};
 use crate::bulk::connect;
 use crate::env::NodeEnv;
 use crate::faults::{guest_fault, migration_unsupported};
-use crate::tables::incoming_migrations::IncomingGuest;
-use crate::tables::outgoing_migrations::MigrationFuture;
 use crate::transfer::incoming::{GuestMemory, GuestPages};
 use crate::transfer::tunnel::{Tunnels, require_post_copy};
 
@@ -39,22 +38,24 @@ const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of bytes that are read of the target node's reason for a rejection.
 const REASON_BYTES_MAX: usize = 4096;
 
-/// Starts or continues a migration. Returns its progress if it is still running.
+/// Starts or continues a migration.
 pub(crate) async fn send(
     env: &NodeEnv,
     call: &InstanceMigrate,
-    hypervisor: Arc<dyn Hypervisor>,
-) -> Result<Option<Progress>, Fault> {
-    let tunnels = Tunnels::new(env);
+    handle: &HypervisorHandle,
+) -> SendOutcome {
+    let tunnels = Tunnels::new(env, handle);
+    let hypervisor = Arc::clone(&handle.hypervisor);
+    let (opened, connection) = oneshot::channel();
+    let channel = LinkChannel { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
+    let stage = call.stage;
     let start = move |request: OutgoingMigration| -> MigrationFuture {
-        let (opened, connection) = oneshot::channel();
-        let channel = LinkChannel { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
-        match call.stage {
+        match stage {
             MigrationStage::Send => send_guest(hypervisor, request, channel, connection).boxed(),
             _ => finish_post_copy(hypervisor, request, channel).boxed(),
         }
     };
-    env.outgoing_migrations.advance(call, start).await
+    handle.send_guest(call, start).await
 }
 
 /// The migration channel to the target node: a socket for the hypervisor, and a bulk stream.

@@ -12,10 +12,9 @@ use gantry_wire::ErrorChain;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
+use crate::actors::hypervisor::{HypervisorHandle, IncomingGuest};
 use crate::bulk::connect;
 use crate::env::NodeEnv;
-use crate::tables::incoming_migrations::IncomingGuest;
-use crate::tasks::TaskSpawner;
 
 /// How many bytes are read from a hypervisor at once. A lower value costs more system calls.
 const CHUNK_BYTES: usize = 128 * 1024;
@@ -46,16 +45,24 @@ pub(crate) async fn run_tunnel(mut socket: UnixStream, stream: BulkStream) -> Re
     tokio::select! { biased; result = inward => result, result = outward => result }
 }
 
-/// Opens tunnels, and keeps them running in the background.
+/// Runs a tunnel that no call waits for. The hypervisors notice a failure and report it.
+pub(crate) async fn log_failure(work: impl Future<Output = Result<(), Failure>>) {
+    if let Err(error) = work.await {
+        let error = ErrorChain(&*error);
+        tracing::info!(%error, "a connection between two hypervisors has ended");
+    }
+}
+
+/// Opens tunnels, and keeps them running in the actor of their hypervisor.
 #[derive(Clone)]
 pub(crate) struct Tunnels {
     pub(crate) link: Option<Weak<dyn Link>>,
-    tasks: Option<TaskSpawner>,
+    handle: HypervisorHandle,
 }
 
 impl Tunnels {
-    pub(crate) fn new(env: &NodeEnv) -> Self {
-        Self { link: env.link.get().cloned(), tasks: env.tasks.get().cloned() }
+    pub(crate) fn new(env: &NodeEnv, handle: &HypervisorHandle) -> Self {
+        Self { link: env.link.get().cloned(), handle: handle.clone() }
     }
 
     /// Runs a tunnel that outlives the call that opened it. If it cannot start, its socket closes.
@@ -63,15 +70,7 @@ impl Tunnels {
         &self,
         work: impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) {
-        let work = async {
-            if let Err(error) = work.await {
-                let error = ErrorChain(&*error);
-                tracing::info!(%error, "a connection between two hypervisors has ended");
-            }
-        };
-        if let Some(tasks) = &self.tasks {
-            let _refused = tasks.spawn(work);
-        }
+        self.handle.spawn(log_failure(work));
     }
 
     /// Opens a tunnel to the node that has accepted a guest, and returns the hypervisor's end.

@@ -3,6 +3,7 @@
 //! Only one call stops a guest at a time. A later request shortens the timeout of the running stop,
 //! and runs afterwards, when it finds the guest already down.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_model::errors::{Fault, FaultCode};
@@ -57,12 +58,15 @@ impl InstanceActor {
     }
 
     /// Cancels the running call, and answers whether that was possible.
-    fn cancel_running_call(&self, reply: Reply<bool>) {
+    fn cancel_running_call(&self, reply: Reply<bool>, ctx: &mut Context<Self>) {
         if let Some(handle) = &self.deadline_handle {
             handle.cancel();
             return reply.send(true);
         }
-        reply.send(self.env.outgoing_migrations.cancel(self.instance));
+        let env = Arc::clone(&self.env);
+        let instance = self.instance;
+        let canceling = async move { env.hypervisor_actors.cancel_outgoing(instance).await };
+        ctx.spawn_then(canceling, move |_, is_canceled, _| reply.send(is_canceled));
     }
 
     /// Runs the next queued local stop, if there is one.
@@ -99,10 +103,12 @@ impl InstanceActor {
 }
 
 impl Handler<ExpediteStop> for InstanceActor {
-    fn handle(&mut self, message: ExpediteStop, reply: Reply<bool>, _: &mut Context<Self>) {
+    fn handle(&mut self, message: ExpediteStop, reply: Reply<bool>, ctx: &mut Context<Self>) {
         match message.expedite {
             Expedite::KillWithin(timeout) => reply.send(self.shorten_running_call(timeout.into())),
-            Expedite::Abort(step) if self.queue.is_running(step) => self.cancel_running_call(reply),
+            Expedite::Abort(step) if self.queue.is_running(step) => {
+                self.cancel_running_call(reply, ctx);
+            }
             Expedite::Abort(step) => reply.send(self.cancel_queued_call(step)),
         }
     }

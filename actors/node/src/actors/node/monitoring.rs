@@ -15,6 +15,7 @@ use gantry_model::names::NodeName;
 use gantry_model::storage_units::VolumeDetails;
 use gantry_runtime::{Context, Handler, Reply};
 
+use crate::actors::hypervisor::ANSWER_TIMEOUT;
 use crate::actors::{LocalActor, NodeActor};
 use crate::faults::disk_fault;
 
@@ -41,8 +42,13 @@ impl NodeActor {
             let guests = actor.guests();
             let measuring = async move {
                 let mut meters = BTreeMap::new();
-                for hypervisor in env.hypervisors.iter() {
-                    meters.extend(hypervisor.meters().await);
+                for handle in env.hypervisor_actors.all() {
+                    // The guests of a hypervisor that fails have a gap in their graphs.
+                    if handle.fault().is_none() {
+                        let request = async { handle.hypervisor.meters().await };
+                        let found = handle.guard(ANSWER_TIMEOUT, request).await;
+                        meters.extend(found.unwrap_or_default());
+                    }
                 }
                 let read = move || {
                     let guests = guests.iter().filter_map(|guest| {

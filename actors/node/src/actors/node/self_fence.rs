@@ -6,12 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gantry_model::errors::Fault;
 use gantry_model::messages::SelfFence;
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::accept_term;
-use super::guests::list_all_guests;
+use crate::actors::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT, HypervisorHandle};
 use crate::actors::{ActorRefs, NodeActor};
 use crate::calls::kill_guest;
 use crate::env::NodeEnv;
@@ -39,16 +40,12 @@ impl Handler<SelfFence> for NodeActor {
 async fn stop_all(env: &NodeEnv, refs: &ActorRefs) -> Result<Vec<String>, Fault> {
     let mut stopped = Vec::new();
     let mut failure = None;
-    for guest in list_all_guests(env).await?.guests {
-        tracing::warn!(instance = %guest.name, "killing a guest, because this node is offline");
-        // A shutdown in progress may hold the guest's lock. If its actor is gone, so is the call.
-        if let Some(actor) = refs.instance(guest.instance) {
-            let _gone = actor.act(|actor, _| {
-                actor.shorten_running_call(Duration::ZERO);
-            });
-        }
-        match kill_guest(env, &guest).await {
-            Ok(()) => stopped.push(format!("instance {}", guest.name)),
+    let handles = env.hypervisor_actors.all();
+    // A hypervisor that hangs must not keep the guests of the others running.
+    let results = join_all(handles.iter().map(|handle| kill_guests(env, refs, handle))).await;
+    for result in results.into_iter().flatten() {
+        match result {
+            Ok(guest) => stopped.push(guest),
             Err(fault) => failure = Some(fault),
         }
     }
@@ -63,4 +60,30 @@ async fn stop_all(env: &NodeEnv, refs: &ActorRefs) -> Result<Vec<String>, Fault>
         Some(fault) => Err(fault),
         None => Ok(stopped),
     }
+}
+
+/// Kills the guests of one hypervisor. Returns a description or a fault for each, or one fault if
+/// they cannot be listed.
+async fn kill_guests(
+    env: &NodeEnv,
+    refs: &ActorRefs,
+    handle: &HypervisorHandle,
+) -> Vec<Result<String, Fault>> {
+    let guests = match handle.list(ANSWER_TIMEOUT).await {
+        Ok(listing) => listing.guests,
+        Err(fault) => return vec![Err(fault)],
+    };
+    let mut results = Vec::new();
+    for guest in guests {
+        tracing::warn!(instance = %guest.name, "killing a guest, because this node is offline");
+        // A shutdown in progress may hold the guest's lock. If its actor is gone, so is the call.
+        if let Some(actor) = refs.instance(guest.instance) {
+            let _gone = actor.act(|actor, _| {
+                actor.shorten_running_call(Duration::ZERO);
+            });
+        }
+        let killed = handle.guard(GUEST_TIMEOUT, Box::pin(kill_guest(env, &guest))).await;
+        results.push(killed.flatten().map(|()| format!("instance {}", guest.name)));
+    }
+    results
 }

@@ -21,15 +21,15 @@ use tokio::net::UnixStream;
 
 use super::live_verify::Verifier;
 use super::migration::as_progress;
-use super::{attach, hypervisor};
+use super::{attach, hypervisor, hypervisor_handle};
+use crate::actors::hypervisor::{HypervisorHandle, IncomingGuest};
 use crate::calls::deadline::call_deadline;
 use crate::calls::exports::dump;
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-use crate::tables::incoming_migrations::IncomingGuest;
 use crate::transfer::incoming::GuestDisk;
-use crate::transfer::tunnel::{Failure, Tunnels, run_tunnel};
+use crate::transfer::tunnel::{Failure, Tunnels, log_failure, run_tunnel};
 
 /// How often the hypervisor is polled for progress. A higher value delays the end of every copy.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -38,19 +38,18 @@ const ERROR_CONTEXT: &str = "copy the disks of the running guest";
 const VERIFY_ERROR_CONTEXT: &str = "read the disks and their copies";
 
 /// Connects a disk stream from the guest's source node to the hypervisor that accepted the guest.
-pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {
-    Tunnels::new(env).keep_open(async move { run_tunnel(endpoint.open().await?, stream).await });
+pub(crate) fn receive_disk(handle: &HypervisorHandle, endpoint: Endpoint, stream: BulkStream) {
+    handle.spawn(log_failure(async move { run_tunnel(endpoint.open().await?, stream).await }));
 }
 
 /// Opens connections to the disks on the target node.
-struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a CopyDestination);
+struct Tunnel<'a>(&'a Tunnels, InstanceUuid, &'a CopyDestination);
 
 impl MigrationChannel for Tunnel<'_> {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
-        let Self(env, instance, to) = *self;
+        let Self(tunnels, instance, to) = *self;
         let guest = IncomingGuest { instance, epoch: to.epoch };
-        let open =
-            async move { Tunnels::new(env).open::<GuestDisk>(to.node, &to.address, guest).await };
+        let open = async move { tunnels.open::<GuestDisk>(to.node, &to.address, guest).await };
         let to_error =
             |error: Failure| HvError::NotCopied { reason: ErrorChain(&*error).to_string() };
         open.map(move |opened| opened.map_err(to_error)).boxed()
@@ -91,7 +90,8 @@ async fn begin(
     let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
     let copies = hypervisor.live_copy().map_err(to_fault)?;
     let mut disk_copies = Vec::new();
-    let tunnel = to.map(|to| Tunnel(env, call.instance, to));
+    let tunnels = Tunnels::new(env, hypervisor_handle(env, call.hypervisor, ERROR_CONTEXT)?);
+    let tunnel = to.map(|to| Tunnel(&tunnels, call.instance, to));
     for (from, copy) in &call.disks {
         let target = match &tunnel {
             Some(tunnel) => CopyTarget::Remote(tunnel),

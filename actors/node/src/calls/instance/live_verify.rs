@@ -24,11 +24,11 @@ use gantry_storage::{CHECKSUM_BLOCK_BYTES, StorageError, block_checksums};
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
+use crate::actors::hypervisor::IncomingGuest;
 use crate::bulk::connect;
 use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::calls::exports::dump::Canceled;
 use crate::env::NodeEnv;
-use crate::tables::incoming_migrations::IncomingGuest;
 
 /// How many bytes are read at once. A lower value costs more round trips; a higher one costs more
 /// memory.

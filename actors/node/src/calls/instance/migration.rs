@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_hv::{HvError, Hypervisor, MigrationIntent};
 use gantry_model::config::{GuestSpec, MirrorRole};
-use gantry_model::errors::Fault;
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, InstanceAccept, InstanceMigrate, InstanceResume,
@@ -15,14 +15,18 @@ use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::rpc::report::GuestState;
 use gantry_storage::StorageError;
 
-use super::{attach_all, detach_all, hypervisor, refuse_second_guest};
+use super::{attach_all, detach_all, hypervisor, hypervisor_handle, refuse_second_guest};
+use crate::actors::hypervisor::{HypervisorHandle, IncomingDisks, IncomingMigration, SendOutcome};
 use crate::calls::CallHandler;
 use crate::calls::disk::mirror;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
-use crate::tables::incoming_migrations::{IncomingDisks, IncomingMigration};
 use crate::transfer::outgoing;
 use crate::transfer::tunnel::require_post_copy;
+
+/// How many times one call begins a migration that is interrupted. With one try, a restart of the
+/// hypervisor actor would leave a post-copy guest without its memory; more only repeat a panic.
+const SEND_TRIES: u32 = 3;
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_>) -> Recovery {
     let attempted = "check the outcome of a migration";
@@ -87,11 +91,12 @@ impl CallHandler for InstanceAccept {
             match accepted {
                 Ok(endpoint) => {
                     let epoch = spec.epoch;
-                    let hypervisor = spec.hvparams.kind();
                     let endpoint = Some(endpoint);
-                    let incoming =
-                        IncomingMigration { epoch, from: self.from, hypervisor, endpoint, disks };
-                    env.incoming_migrations.expect(spec.instance, incoming);
+                    let incoming = IncomingMigration { epoch, from: self.from, endpoint, disks };
+                    let handle = hypervisor_handle(env, spec.hvparams.kind(), &attempted)?;
+                    // If this fails, the rollback removes the guest.
+                    let expected = handle.expect_guest(spec.instance, incoming).await;
+                    expected.map_err(|fault| fault.context(&*attempted))?;
                     let mut warnings = crate::metadata::offer(env, spec).await;
                     warnings.extend(crate::calls::disk::record_clients(env, &spec.disks).await);
                     Ok(CallOutcome { warnings, ..CallOutcome::default() })
@@ -114,21 +119,17 @@ impl CallHandler for InstanceMigrate {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("move instance {} to another node", self.instance);
-            let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
+            let handle = hypervisor_handle(env, self.hypervisor, &attempted)?;
             if self.stage == MigrationStage::Switch {
                 // Do this first: a transfer that waits between two calls may hold the guest's lock.
-                env.outgoing_migrations.end(self.instance);
+                let ended = handle.end_outgoing(self.instance).await;
+                ended.map_err(|fault| fault.context(&*attempted))?;
                 let switched =
-                    async { require_post_copy(&*hypervisor)?.switch(self.instance).await };
+                    async { require_post_copy(&*handle.hypervisor)?.switch(self.instance).await };
                 switched.await.map_err(|error| guest_fault(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }
-            let in_progress = outgoing::send(env, self, hypervisor).await?;
-            Ok(match in_progress {
-                None => CallOutcome::default(),
-                Some(sent) => Self::outcome(MigrationInProgress { is_behind: sent.should_switch })
-                    .with_progress(as_progress(Activity::Migration, sent)),
-            })
+            send(env, self, handle, &attempted).await
         }
         .boxed()
     }
@@ -136,6 +137,36 @@ impl CallHandler for InstanceMigrate {
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         recover(env, self.hypervisor, MigrationIntent::Migrate(self)).boxed()
     }
+}
+
+/// Sends the guest until it has left or it is time to report. An interrupted migration is treated
+/// like one that a restart of the daemon has interrupted: the guest's state shows how it ended.
+async fn send(
+    env: &NodeEnv,
+    call: &InstanceMigrate,
+    handle: &HypervisorHandle,
+    attempted: &str,
+) -> Result<CallOutcome, Fault> {
+    for _ in 0..SEND_TRIES {
+        match outgoing::send(env, call, handle).await {
+            SendOutcome::Unfinished(sent) => {
+                let answer = MigrationInProgress { is_behind: sent.should_switch };
+                let progress = as_progress(Activity::Migration, sent);
+                return Ok(InstanceMigrate::outcome(answer).with_progress(progress));
+            }
+            SendOutcome::Ended(result) => return result.map(|()| CallOutcome::default()),
+            SendOutcome::Interrupted => {}
+        }
+        tracing::warn!(instance = %call.instance, "a migration was interrupted");
+        match recover(env, call.hypervisor, MigrationIntent::Migrate(call)).await {
+            Recovery::Done(outcome) => return Ok(outcome),
+            Recovery::Failed(fault) => return Err(fault),
+            Recovery::Unknown(reason) => return Err(Fault::new(FaultCode::OutcomeUnknown, reason)),
+            Recovery::NotStarted => {}
+        }
+    }
+    let text = format!("hypervisor {} has failed {SEND_TRIES} times", call.hypervisor);
+    Err(Fault::new(FaultCode::EnvironmentError, text).context(attempted))
 }
 
 pub(crate) fn as_progress(activity: Activity, sent: gantry_hv::Progress) -> Progress {
@@ -151,11 +182,8 @@ impl CallHandler for InstanceResume {
                 return Err(migration_unsupported(self.hypervisor, &attempted));
             };
             if let Some(from) = self.rest_from {
-                let epoch = self.epoch;
-                let hypervisor = self.hypervisor;
-                let incoming =
-                    IncomingMigration { epoch, from, hypervisor, endpoint: None, disks: None };
-                env.incoming_migrations.expect(self.instance, incoming);
+                let handle = hypervisor_handle(env, self.hypervisor, &attempted)?;
+                handle.expect_pages(self.instance, self.epoch, from);
             }
             let resumed = migration.resume(self.instance, self.epoch).await;
             env.resources_changed.notify_one();
