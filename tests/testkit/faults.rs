@@ -6,8 +6,10 @@
 use std::time::Duration;
 
 use gantry_node::CrashSpec;
+use gantry_runtime::ActorInfo;
 use gantry_sim::fake_backend_name;
 use gantry_store::Leadership;
+use gantry_wire::ActorPath;
 use tokio::task::JoinHandle;
 
 use crate::{MachineNumber, SimCluster};
@@ -117,6 +119,18 @@ impl SimCluster {
     /// Cancels a crash that [`Self::crash_agent_at`] has planned.
     pub fn cancel_agent_crash(&self, machine: MachineNumber) {
         self.machine(machine).cancel_agent_crash();
+    }
+
+    /// The actors of a machine, sorted by path. A machine that is down has none.
+    #[must_use]
+    pub fn list_actors(&self, machine: MachineNumber) -> Vec<ActorInfo> {
+        if self.is_down(machine) { Vec::new() } else { self.system(machine).actors() }
+    }
+
+    /// Makes an actor fail, as a panic would. Returns `false` if the machine has no such actor.
+    #[must_use]
+    pub fn kill_actor(&self, machine: MachineNumber, path: &ActorPath) -> bool {
+        !self.is_down(machine) && self.system(machine).kill(path)
     }
 
     /// The number of master terms that the monitor has seen.

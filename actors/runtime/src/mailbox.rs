@@ -86,6 +86,7 @@ impl EnqueueError {
 pub(crate) struct Signals {
     pub(crate) stop: Option<String>,
     pub(crate) fail: Option<String>,
+    pub(crate) kill: bool,
 }
 
 /// The data of an actor that does not depend on its type.
@@ -334,7 +335,7 @@ impl<A: Actor> Mailbox<A> {
         if queue.closed.is_some() {
             return None;
         }
-        let empty = || Box::new(Signals { stop: None, fail: None });
+        let empty = || Box::new(Signals { stop: None, fail: None, kill: false });
         change(queue.signals.get_or_insert_with(empty));
         self.interrupt.store(true, Ordering::Release);
         queue.wake();

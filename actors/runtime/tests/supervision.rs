@@ -51,6 +51,19 @@ fn a_panic_in_a_handler_leaves_ref_and_queue_alive() {
 }
 
 #[test]
+fn a_killed_actor_is_restarted_as_after_a_panic() {
+    simulate(async {
+        let system = system();
+        let (probe, log) = probe(&system, "/probe/1", SpawnOptions::default());
+        assert_eq!(probe.to::<Note>().ask(note("lost with the state"), SECOND).await, Ok(1));
+        assert!(system.kill(path("/probe/1")));
+        assert_eq!(probe.to::<Note>().ask(note("queued"), SECOND).await, Ok(1));
+        assert_eq!(entries(&log), ["/probe/1 started", "/probe/1 started"]);
+        assert!(!system.kill(path("/probe/2")));
+    });
+}
+
+#[test]
 fn panics_in_closures_and_continuations_are_caught_too() {
     simulate(async {
         let system = system();

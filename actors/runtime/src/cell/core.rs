@@ -179,12 +179,15 @@ impl<A: Actor> Core<A> {
         if !self.mailbox.has_signals() {
             return None;
         }
-        let Signals { stop, fail } = *self.mailbox.take_signals()?;
+        let Signals { stop, fail, kill } = *self.mailbox.take_signals()?;
         if let Some(reason) = stop {
             return Some(NextStep::End(ExitReason::Stopped(reason)));
         }
         if let Some(text) = fail {
             return Some(self.fail("child", text));
+        }
+        if kill {
+            return Some(self.fail("kill", "it was killed".into()));
         }
         Some(NextStep::Continue)
     }

@@ -25,6 +25,8 @@ pub(crate) trait AnyActor: Send + Sync {
     fn signal_stop(&self, reason: String) -> bool;
     /// Signals an escalated failure of a child. Returns `false` if the actor has already stopped.
     fn signal_failure(&self, text: String) -> bool;
+    /// Signals the actor to fail after its current turn. Returns `false` if it has already stopped.
+    fn signal_kill(&self) -> bool;
     fn close_if_empty(&self, reason: &str) -> bool;
     fn access(&self, message: &str) -> Option<Access>;
     fn tell(&self, message: &str, body: &[u8], headers: Headers) -> Result<(), DeliveryError>;
@@ -69,6 +71,10 @@ impl<A: Actor> AnyActor for Mailbox<A> {
 
     fn signal_failure(&self, text: String) -> bool {
         self.send_signal(|signals| signals.fail = Some(text)).is_some()
+    }
+
+    fn signal_kill(&self) -> bool {
+        self.send_signal(|signals| signals.kill = true).is_some()
     }
 
     fn close_if_empty(&self, reason: &str) -> bool {

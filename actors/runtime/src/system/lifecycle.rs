@@ -192,6 +192,14 @@ impl System {
         actor.is_some_and(|actor| actor.signal_stop("it was told to stop".into()))
     }
 
+    /// Makes the actor at `path` fail after its current turn, as if it had panicked. Its
+    /// [`crate::Supervision`] decides whether it is restarted. Returns `false` if there is no such
+    /// actor.
+    pub fn kill(&self, path: impl Borrow<ActorPath>) -> bool {
+        let actor = self.inner.read_directory().find(path.borrow());
+        actor.is_some_and(|actor| actor.signal_kill())
+    }
+
     /// Like [`System::stop`], but waits until the actor is gone. Returns `false` on timeout.
     pub async fn stop_and_wait(
         &self,
