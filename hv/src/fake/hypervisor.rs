@@ -62,6 +62,7 @@ impl FakeHypervisor {
     /// Reads the records of an instance. Starts watching its guest if there is one, and otherwise
     /// reports an exit that has not been reported yet.
     pub(super) async fn lookup(&self, instance: InstanceUuid) -> Result<LocalRecords, HvError> {
+        self.guest_store.pass_outage(&self.node).await;
         let node = self.node.clone();
         let watch = Arc::clone(&self.watch);
         let local = self
@@ -199,6 +200,7 @@ impl FakeHypervisor {
     }
 
     async fn list_all(&self) -> Result<Listing, HvError> {
+        self.guest_store.pass_outage(&self.node).await;
         let node = self.node.clone();
         let instances = self.guest_store.with_lock(move |store| store.instances_on(&node)).await?;
         let mut listing = Listing::default();
@@ -346,6 +348,7 @@ impl Hypervisor for FakeHypervisor {
 
     fn node_facts(&self) -> BoxFuture<'_, HvFacts> {
         Box::pin(async {
+            self.guest_store.pass_outage(&self.node).await;
             HvFacts {
                 usable: true,
                 version: VERSION.to_owned(),
@@ -363,7 +366,10 @@ impl Hypervisor for FakeHypervisor {
         &'a self,
         kernel: &'a KernelView,
     ) -> BoxFuture<'a, Result<Resources, HvError>> {
-        Box::pin(async { Ok(kernel.resources()) })
+        Box::pin(async {
+            self.guest_store.pass_outage(&self.node).await;
+            Ok(kernel.resources())
+        })
     }
 
     fn start<'a>(

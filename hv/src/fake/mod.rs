@@ -10,8 +10,10 @@ mod external_events;
 mod hotplug;
 mod hypervisor;
 mod migration;
+mod outage;
 mod resize;
 mod store;
 
 pub use hypervisor::FakeHypervisor;
+pub use outage::FakeOutage;
 pub use store::{FakeEffect, FakeGuestInfo, FakeGuestStore};

@@ -18,6 +18,7 @@ use uuid::Uuid;
 use crate::console::ConsoleHub;
 use crate::contract::{GuestChange, HvEvent};
 use crate::error::HvError;
+use crate::fake::outage::Outages;
 use crate::test_guest::TINY_GUEST_UP;
 
 /// The side effects of a fake hypervisor. Tests can make each one fail, crash or take time.
@@ -152,6 +153,7 @@ struct Inner {
     store: RecordStore,
     blocking: Arc<dyn Blocking>,
     injector: Injector<FakeEffect>,
+    outages: Outages,
     watches: Mutex<BTreeMap<String, Weak<Subscription>>>,
     consoles: Mutex<BTreeMap<(String, InstanceUuid), Arc<ConsoleHub>>>,
 }
@@ -188,6 +190,7 @@ impl FakeGuestStore {
             store,
             blocking,
             injector: Injector::default(),
+            outages: Outages::new(BTreeMap::new()),
             watches: Mutex::default(),
             consoles: Mutex::default(),
         };
@@ -198,6 +201,10 @@ impl FakeGuestStore {
     #[must_use]
     pub fn injector(&self) -> &Injector<FakeEffect> {
         &self.inner.injector
+    }
+
+    pub(super) fn outages(&self) -> &Outages {
+        &self.inner.outages
     }
 
     /// Returns the recorded safety violations, oldest first.

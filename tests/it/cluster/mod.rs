@@ -15,6 +15,7 @@ mod fencing;
 mod full_disk;
 mod guards;
 mod hooks;
+mod hypervisor_actors;
 mod joining;
 mod leader_crashes;
 mod level_crashes;

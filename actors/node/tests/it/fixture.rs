@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{ImagePaths, Inline, NodeResources};
-use gantry_hv::HypervisorRegistry;
 use gantry_hv::fake::{FakeGuestStore, FakeHypervisor};
+use gantry_hv::{Hypervisor, HypervisorRegistry};
 use gantry_model::config::{DiskLocation, DiskMode, DiskTemplate, GuestSpec, Replica, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::hooks::{HOOKS_TIMEOUT, HookPhase};
@@ -53,6 +53,8 @@ pub(crate) const WEB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0x1));
 pub(crate) struct Fixture {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) guest_store: FakeGuestStore,
+    /// A hypervisor of another kind, which the node has besides the fake one.
+    pub(crate) second_hypervisor: Option<Arc<dyn Hypervisor>>,
     pub(crate) store: FakeStore,
     /// The disk template of the instance.
     pub(crate) template: DiskTemplate,
@@ -80,6 +82,7 @@ impl Fixture {
         Self {
             dir,
             guest_store: FakeGuestStore::in_memory(),
+            second_hypervisor: None,
             store: FakeStore::in_memory(),
             template: DiskTemplate::File,
             membership: FakeMembership::default(),
@@ -144,8 +147,11 @@ impl Fixture {
             .with(Arc::new(shared))
             .with(Arc::new(FakeStorage::new(&self.store, "node1")))
             .with(Arc::new(FakeStorage::mirrored(&self.store, "node1")));
-        let hypervisors = HypervisorRegistry::new()
+        let mut hypervisors = HypervisorRegistry::new()
             .with(Arc::new(FakeHypervisor::new(&self.guest_store, "node1")));
+        if let Some(second) = &self.second_hypervisor {
+            hypervisors = hypervisors.with(Arc::clone(second));
+        }
         let name = NodeName::new("node1.example").expect("valid");
         let machine = NodeResources {
             memory_total_bytes: 1 << 34,

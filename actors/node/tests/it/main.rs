@@ -13,6 +13,7 @@ mod faulty;
 mod fixture;
 mod guests;
 mod hooks;
+mod hypervisor_outages;
 mod journal;
 mod local;
 mod oob;
