@@ -422,7 +422,7 @@ impl JobActor {
             }
             match answer {
                 Ok(granted) => actor.feed(JobEvent::Locks(granted), ctx),
-                // The lock actor was restarted and has lost the request, or the job itself has
+                // The lock actor has failed and lost the request, or the job itself has
                 // withdrawn it.
                 Err(fault) => {
                     if actor.machine.as_ref().is_some_and(JobMachine::waits_for_locks) {

@@ -7,7 +7,7 @@ use gantry_model::ids::{MasterTerm, NodeUuid};
 use gantry_model::messages::{
     MasterHasChanged, cluster_path, job_path, locks_path, master_ip_path,
 };
-use gantry_runtime::{SpawnError, SpawnOptions, System, Thread};
+use gantry_runtime::{SpawnError, SpawnOptions, Supervision, System, Thread};
 use gantry_store::{Store, StoreError};
 use tokio::sync::watch;
 
@@ -77,8 +77,12 @@ impl Master {
         let for_cluster = context.clone();
         let control = || SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
         let for_locks = Arc::new(context.clone());
+        // The log has a lock only once its job has committed something, so a restarted actor would
+        // grant the other locks a second time. Its failure ends the term, which fences all jobs.
+        let supervision = Supervision { restarts_max: 0, ..Supervision::default() };
+        let lock_options = SpawnOptions { supervision, ..control() };
         let locks = system
-            .spawn(locks_path(), control(), move || LockActor::restore(&for_locks))
+            .spawn(locks_path(), lock_options, move || LockActor::restore(&for_locks))
             .map_err(StartError::Spawn)?;
         system
             .spawn(cluster_path(), control(), move || {

@@ -1,7 +1,7 @@
 //! Tests that a panic in a logical unit fails only its own job.
 
 use gantry_model::fault_injection::{UNIT_STAGES, inject_unit_panic};
-use gantry_model::messages::cluster_path;
+use gantry_model::messages::{cluster_path, locks_path};
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
@@ -56,4 +56,19 @@ fn a_master_steps_down_if_an_actor_fails_permanently() {
             end.expect_success();
         });
     }
+}
+
+/// Running jobs may hold locks that are not in the log yet, so the table cannot be rebuilt.
+#[test]
+fn a_failure_of_the_lock_actor_ends_the_master_term() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 1).await;
+        let client = cluster.client();
+        let term = cluster.state().term;
+        let job = client.submit_one(ops::delay(1_000)).await;
+        assert!(cluster.kill_actor(MachineNumber(1), &locks_path()));
+        cluster.wait_for_state("a new term begins", |state| state.term > term).await;
+        client.wait(job).await.expect_success();
+        cluster.assert_invariants().await;
+    });
 }

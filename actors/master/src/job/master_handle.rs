@@ -83,7 +83,7 @@ impl MasterHandle {
     }
 
     /// Sends a lock request at once. The inner result is the grant or the rejection. The outer
-    /// error means that the outcome is unknown: the lock actor was restarted, or the job has
+    /// error means that the outcome is unknown: the lock actor has failed, or the job has
     /// withdrawn the request.
     pub(super) fn acquire(
         &self,

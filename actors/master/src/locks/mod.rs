@@ -2,7 +2,7 @@
 //!
 //! It owns the table for one master term, and only job actors may request locks. It persists
 //! nothing: the locks that protect committed changes are in the log, and a new leader restores them
-//! before it grants any. If the actor fails, it is restored the same way and waiting jobs retry.
+//! before it grants any. If the actor fails, the master term ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -205,7 +205,7 @@ impl LockActor {
 }
 
 impl Drop for LockActor {
-    /// Resets the gauges at the end of the master term, or before a restart.
+    /// Resets the gauges at the end of the master term.
     fn drop(&mut self) {
         self.waits.set_gauges(0, 0);
     }
