@@ -1,10 +1,10 @@
 //! Deterministic simulation of whole clusters in virtual time, under load and with injected faults.
 //!
 //! A seed determines one [`run`]. The run draws a cluster and its network (`config`), and lets
-//! clients use it (`workload`) while machines, disks, clocks and links fail (`faults`). It then
-//! ends all faults and requires every job to finish. [`crate::invariants`] checks what must always
-//! hold, and `history` checks the replies that clients received. Seeds that found a bug are kept in
-//! `regressions`.
+//! clients use it (`workload`) while machines, disks, clocks and links fail (`faults`) and
+//! actors are killed (`kills`). It then ends all faults and requires every job to finish.
+//! [`crate::invariants`] checks what must always hold, and `history` checks the replies that
+//! clients received. Seeds that found a bug are kept in `regressions`.
 //!
 //! The `simulate` program runs many seeds, and the ordinary tests run a few. No real sockets,
 //! threads, files or clocks are used.
@@ -13,6 +13,7 @@ mod config;
 mod faults;
 mod guard_scenarios;
 mod history;
+mod kills;
 mod panics;
 mod regressions;
 mod report;

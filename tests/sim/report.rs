@@ -14,6 +14,8 @@ pub struct Outcome {
     pub simulated_time: Duration,
     /// The number of injected faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
+    /// The number of killed actors, by kind.
+    pub kills: BTreeMap<&'static str, u64>,
     /// The number of jobs that the cluster accepted.
     pub n_acknowledged_jobs: u64,
     /// The number of client submissions that were checked against the final state.
@@ -34,6 +36,8 @@ pub struct Totals {
     pub simulated_time: Duration,
     /// The number of injected faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
+    /// The number of killed actors, by kind.
+    pub kills: BTreeMap<&'static str, u64>,
     /// The number of jobs that the clusters accepted.
     pub n_acknowledged_jobs: u64,
     /// The number of client submissions that were checked.
@@ -61,6 +65,9 @@ impl Totals {
         for (kind, times) in &run.faults {
             *self.faults.entry(*kind).or_default() += times;
         }
+        for (kind, times) in &run.kills {
+            *self.kills.entry(*kind).or_default() += times;
+        }
     }
 }
 
@@ -72,6 +79,10 @@ impl fmt::Display for Totals {
         writeln!(f, "faults:")?;
         for (kind, times) in &self.faults {
             writeln!(f, "  {:<20} {times}", kind.name())?;
+        }
+        writeln!(f, "actors killed:")?;
+        for (kind, times) in &self.kills {
+            writeln!(f, "  {kind:<20} {times}")?;
         }
         writeln!(f, "takeovers: {}", self.n_master_terms)?;
         writeln!(f, "jobs acknowledged: {}", self.n_acknowledged_jobs)?;

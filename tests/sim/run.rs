@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::config::RunConfig;
 use super::faults::FaultInjector;
 use super::history::History;
+use super::kills::ActorKiller;
 use super::panics;
 use super::report::Outcome;
 use super::workload::Worker;
@@ -70,11 +71,13 @@ async fn run_simulation(seed: u64) -> Outcome {
         })
         .collect();
     let mut injector = FaultInjector::new(cluster, SimRng::new(rng.next()), &config);
+    let mut killer = ActorKiller::new(seed, config.n_nodes);
     let deadline = Instant::now() + config.fault_phase;
     let mut next_fault = Instant::now();
     while Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
         injector.tick().await;
+        killer.tick(&injector.cluster);
         if Instant::now() >= next_fault {
             injector.inject_fault().await;
             next_fault = Instant::now() + rng.between(Duration::ZERO, config.fault_interval * 2);
@@ -96,6 +99,7 @@ async fn run_simulation(seed: u64) -> Outcome {
         seed,
         simulated_time: begun.elapsed(),
         faults: injector.counts,
+        kills: killer.counts,
         n_acknowledged_jobs: u64::try_from(injector.cluster.state().jobs.len()).unwrap_or(u64::MAX),
         n_checked_submissions: u64::try_from(history.len()).unwrap_or(u64::MAX),
         n_master_terms: injector.cluster.n_terms(),
