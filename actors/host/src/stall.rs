@@ -4,9 +4,14 @@
 //! [`run_blocking`](crate::run_blocking), reports progress with [`report_progress`], so backends
 //! need not pass a handle around. The amount of progress is not measured.
 
+mod work_lock;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+pub use work_lock::{ProgressFlag, WorkLock};
 
 /// The number of checks per timeout period. A stall is detected up to a tenth of a period late.
 const CHECKS_PER_TIMEOUT: u32 = 10;
@@ -18,8 +23,29 @@ pub struct Stalled;
 
 #[derive(Default)]
 struct Watchdog {
-    has_progressed: AtomicBool,
+    has_progressed: Arc<AtomicBool>,
     is_abandoned: AtomicBool,
+    /// The work and its threads share the watchdog, so the last of them releases this lock.
+    _lock: Option<OwnedMutexGuard<()>>,
+}
+
+/// Abandons the work of a watchdog, unless the watchdog has been taken out.
+struct AbandonOnDrop(Option<Arc<Watchdog>>);
+
+impl Drop for AbandonOnDrop {
+    fn drop(&mut self) {
+        if let Some(watch) = &self.0 {
+            watch.is_abandoned.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Runs `work` under `watch`. Dropping the future abandons the work.
+async fn run_watched<T>(watch: Arc<Watchdog>, work: impl Future<Output = T>) -> T {
+    let mut unfinished = AbandonOnDrop(Some(Arc::clone(&watch)));
+    let result = WATCHDOG.scope(watch, work).await;
+    drop(unfinished.0.take());
+    result
 }
 
 tokio::task_local! {
@@ -30,12 +56,13 @@ tokio::task_local! {
 ///
 /// # Errors
 /// [`Stalled`] otherwise. The future is then dropped, and its threads fail at their next write.
+/// They also do if the caller drops the future.
 pub async fn run_unless_stalled<T>(
     limit: Duration,
     work: impl Future<Output = T>,
 ) -> Result<T, Stalled> {
     let watch = Arc::<Watchdog>::default();
-    let mut work = std::pin::pin!(WATCHDOG.scope(Arc::clone(&watch), work));
+    let mut work = std::pin::pin!(run_watched(Arc::clone(&watch), work));
     let mut n_idle = 0;
     while n_idle < CHECKS_PER_TIMEOUT {
         if let Ok(result) = tokio::time::timeout(limit / CHECKS_PER_TIMEOUT, &mut work).await {
