@@ -17,17 +17,16 @@ use gantry_wire::NotDelivered;
 use tokio::sync::watch;
 
 use crate::actors::hypervisor::HypervisorActors;
+use crate::actors::services::{self, DumpFile, StreamRequest};
 use crate::actors::{ActorRefs, LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::calls::{
     ChecksumRequest, CrossClusterRequest, DiskPart, ImageCopy, receive_disk, send_checksums,
-    send_part, serve_cross_cluster, serve_dump, serve_image,
 };
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
 use crate::health_check::neighbors::Probe;
 use crate::journal::{Journal, JournalError, Medium};
-use crate::tables::grants::DumpFile;
 use crate::tasks::TaskSpawner;
 use crate::transfer::incoming::{GuestDisk, GuestMemory, GuestPages, receive, receive_pages};
 
@@ -134,6 +133,7 @@ impl NodeAgent {
             system.stop_and_wait(&path, OPEN_TIMEOUT).await;
             return Err(error);
         }
+        services::start(system, &env).map_err(StartError::Spawn)?;
         system.set_activator("instance", activator(Arc::clone(&env), Arc::clone(&refs)));
         let local_env = Arc::clone(&env);
         let local_refs = Arc::clone(&refs);
@@ -246,27 +246,31 @@ impl NodeAgent {
     /// Serves disks, dumps and images to other nodes, and instances to other clusters.
     fn accept_copies(&self) -> Result<(), BulkError> {
         self.accept::<DiskPart, _, _>(
-            |env, peer, part| env.offers.device(peer, part.disk),
+            |env, peer, part| {
+                env.transfers.read(|grants| grants.device(peer.node.into(), part.disk))
+            },
             |env, peer, part, stream| {
-                if let Ok(device) = env.offers.device(peer, part.disk) {
-                    spawn(env, send_part(Arc::clone(env), device, part, stream));
-                }
+                env.transfers.serve(peer.node.into(), StreamRequest::Disk(part), stream);
             },
         )?;
         self.accept::<DumpFile, _, _>(
-            |env, peer, dump| env.grants.check(peer.node.into(), dump),
+            |env, peer, dump| {
+                env.transfers.read(|grants| grants.dump_access(peer.node.into(), dump))
+            },
             |env, peer, dump, stream| {
-                spawn(env, serve_dump(Arc::clone(env), peer.node.into(), dump, stream));
+                env.transfers.serve(peer.node.into(), StreamRequest::Dump(dump), stream);
             },
         )?;
         self.accept::<ImageCopy, (), Infallible>(
             |_, _, _| Ok(()),
-            |env, _, image, stream| spawn(env, serve_image(Arc::clone(env), image, stream)),
+            |env, peer, image, stream| {
+                env.transfers.serve(peer.node.into(), StreamRequest::Image(image), stream);
+            },
         )?;
         self.accept::<CrossClusterRequest, _, _>(
-            |env, _, request| env.cross_cluster_offers.check(&request.secret),
-            |env, _, request, stream| {
-                spawn(env, serve_cross_cluster(Arc::clone(env), request, stream));
+            |env, _, request| env.transfers.read(|grants| grants.offer(&request.secret)),
+            |env, peer, request, stream| {
+                env.transfers.serve(peer.node.into(), StreamRequest::CrossCluster(request), stream);
             },
         )
     }

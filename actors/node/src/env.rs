@@ -19,6 +19,7 @@ use gantry_storage::{Content, StorageRegistry};
 use tokio::sync::{Notify, watch};
 
 use crate::actors::hypervisor::HypervisorActors;
+use crate::actors::services::Transfers;
 use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
 use crate::failpoints::CrashPoints;
@@ -27,12 +28,9 @@ use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
 use crate::tables::backups::BackupOperations;
-use crate::tables::cross_cluster::CrossClusterOffers;
 use crate::tables::downloads::Downloads;
-use crate::tables::grants::Grants;
 use crate::tables::metadata::MetadataServices;
 use crate::tables::nbd_exports::NbdExports;
-use crate::tables::offers::Offers;
 use crate::tables::replicas::ReplicaReports;
 use crate::tasks::TaskSpawner;
 
@@ -81,14 +79,10 @@ pub(crate) struct NodeEnv {
     pub(crate) run_once_lock: tokio::sync::Mutex<()>,
     /// Held while an offline node self-fences.
     pub(crate) self_fence_lock: tokio::sync::Mutex<()>,
-    /// Disks that other nodes may read.
-    pub(crate) offers: Offers,
-    /// Exports whose dumps other nodes may read or write.
-    pub(crate) grants: Grants,
+    /// The actor that lets other nodes and clusters copy disks, dumps and images.
+    pub(crate) transfers: Transfers,
     /// Operations on backup repositories that continue between two calls.
     pub(crate) backups: BackupOperations,
-    /// Instances that other clusters may read.
-    pub(crate) cross_cluster_offers: CrossClusterOffers,
     /// NBD exports of the backups that guests run from.
     pub(crate) nbd_exports: NbdExports,
     /// Guests that have the metadata service.
@@ -139,11 +133,9 @@ impl NodeEnv {
             health_check_lock: Arc::default(),
             run_once_lock: tokio::sync::Mutex::default(),
             self_fence_lock: tokio::sync::Mutex::default(),
-            offers: Offers::default(),
-            grants: Grants::default(),
+            transfers: Transfers::default(),
             backups: BackupOperations::default(),
             downloads: Downloads::default(),
-            cross_cluster_offers: CrossClusterOffers::default(),
             nbd_exports: NbdExports::default(),
             metadata: MetadataServices::default(),
             link: OnceLock::new(),

@@ -13,6 +13,7 @@ mod local;
 mod master_ip;
 mod node;
 mod refs;
+pub(crate) mod services;
 
 pub(crate) use activate::{activate, activator};
 pub(crate) use instance::InstanceActor;

@@ -6,6 +6,7 @@ pub(crate) mod dump;
 
 use std::fs::File;
 use std::io;
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -18,17 +19,19 @@ use gantry_wire::ErrorChain;
 use super::CallHandler;
 use super::disk::recover_by_repeating;
 use super::disk::transfer::{Failure, run_disk_io};
+use crate::actors::services::{
+    ActorError, CrossClusterOffer, DumpAccess, DumpFile, Grant, Subject, Transfers,
+};
 use crate::env::{NodeEnv, pool_fault};
 use crate::storage::exports::Exports;
-use crate::tables::grants::{DumpFile, Grant};
 
 pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Result<File, Failure> {
-    let grant = env.grants.check(peer, dump)?;
+    let access = env.transfers.read(|grants| grants.dump_access(peer, dump))?;
     let file = dump.file.clone();
     let exports = Exports::new(&env.state_dir);
-    let open = move || match grant {
-        Grant::Write(name) => exports.create_dump(&name, &file),
-        Grant::Read { path, stamp } => exports.open_dump(&path, stamp, &file),
+    let open = move || match access {
+        DumpAccess::Write(name) => exports.create_dump(&name, &file),
+        DumpAccess::Read { path, stamp } => exports.open_dump(&path, stamp, &file),
     };
     run_disk_io(env, open).await
 }
@@ -65,35 +68,47 @@ fn apply_export_call(exports: &Exports, call: &NodeExport) -> io::Result<Vec<Str
     Ok(Vec::new())
 }
 
+/// Grants or revokes the access of other nodes and clusters.
+async fn change_grants(transfers: &Transfers, call: NodeExport) -> Result<(), ActorError> {
+    match call {
+        NodeExport::Begin { name, instance, from } => {
+            let access = DumpAccess::Write(name);
+            transfers.grant(Grant::Dumps { instance, to: from, access }).await
+        }
+        NodeExport::Offer { path, stamp, instance, to } => {
+            let access = DumpAccess::Read { path, stamp };
+            transfers.grant(Grant::Dumps { instance, to, access }).await
+        }
+        NodeExport::OfferCrossCluster { instance, secret, config, disks } => {
+            match CrossClusterOffer::new(instance, &secret, *config, disks) {
+                Some(offer) => transfers.grant(Grant::CrossCluster(Arc::new(offer))).await,
+                None => Ok(()),
+            }
+        }
+        NodeExport::Finish { instance, .. }
+        | NodeExport::Abandon { instance, .. }
+        | NodeExport::Withdraw { instance } => {
+            transfers.revoke(Subject::Dumps(instance)).await?;
+            transfers.revoke(Subject::CrossCluster(instance)).await
+        }
+        NodeExport::Remove { .. } => Ok(()),
+    }
+}
+
 impl CallHandler for NodeExport {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        match self.clone() {
-            Self::Begin { name, instance, from } => {
-                env.grants.lock().insert(instance, (from, Grant::Write(name)));
-            }
-            Self::Offer { path, stamp, instance, to } => {
-                env.grants.lock().insert(instance, (to, Grant::Read { path, stamp }));
-            }
-            Self::OfferCrossCluster { instance, secret, config, disks } => {
-                env.cross_cluster_offers.add(instance, &secret, *config, disks);
-            }
-            Self::Finish { instance, .. }
-            | Self::Abandon { instance, .. }
-            | Self::Withdraw { instance } => {
-                env.grants.lock().remove(&instance);
-                env.cross_cluster_offers.withdraw(instance);
-            }
-            Self::Remove { .. } => {}
+        async move {
+            let changed = change_grants(&env.transfers, self.clone()).await;
+            changed.map_err(|error| error.to_fault("change who may use an export"))?;
+            let exports = Exports::new(&env.state_dir);
+            let call = self.clone();
+            let applied = run_disk_io(env, move || apply_export_call(&exports, &call)).await;
+            applied.map(CallOutcome::with_notes).map_err(|error| {
+                Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
+                    .context("change the directory of exports")
+            })
         }
-        let exports = Exports::new(&env.state_dir);
-        let call = self.clone();
-        let to_fault = |error: Failure| {
-            Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
-                .context("change the directory of exports")
-        };
-        run_disk_io(env, move || apply_export_call(&exports, &call))
-            .map(move |result| result.map(CallOutcome::with_notes).map_err(to_fault))
-            .boxed()
+        .boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {

@@ -26,6 +26,7 @@ use gantry_storage::StorageError;
 
 use super::{CallHandler, disk};
 use crate::actors::hypervisor::HypervisorHandle;
+use crate::actors::services::Subject;
 use crate::calls::deadline::call_deadline;
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::{disk_fault, guest_fault};
@@ -137,7 +138,8 @@ impl CallHandler for InstanceStart {
             let hypervisor = env.hypervisors.get_for(&spec.hvparams);
             let hypervisor = hypervisor.map_err(|error| guest_fault(&error, &attempted))?;
             refuse_second_guest(env, spec, &attempted).await?;
-            env.cross_cluster_offers.withdraw(spec.instance);
+            let revoked = env.transfers.revoke(Subject::CrossCluster(spec.instance)).await;
+            revoked.map_err(|error| error.to_fault(&attempted))?;
             let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
             refuse_mounted(env, spec, &disks).await?;
             let started = if self.paused {

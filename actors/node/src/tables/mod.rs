@@ -4,10 +4,7 @@
 //! handlers that use them.
 
 pub(crate) mod backups;
-pub(crate) mod cross_cluster;
 pub(crate) mod downloads;
-pub(crate) mod grants;
 pub(crate) mod metadata;
 pub(crate) mod nbd_exports;
-pub(crate) mod offers;
 pub(crate) mod replicas;

@@ -24,6 +24,7 @@ use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
 use super::{disk_label, ensure_not_in_use, recover_by_repeating, storage_of};
+use crate::actors::services::{Grant, Subject};
 use crate::bulk::connect;
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
@@ -70,15 +71,16 @@ impl CallHandler for DiskOffer {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("offer {} to another node", disk_label(&self.disk));
-            env.offers.set(self.disk.uuid, None);
+            let disk = self.disk.uuid;
+            let revoked = env.transfers.revoke(Subject::Disk(disk)).await;
+            revoked.map_err(|error| error.to_fault(&attempted))?;
             if let Some(to) = self.to {
                 ensure_not_in_use(env, &self.disk, &attempted).await?;
                 let storage = storage_of(env, &self.disk, &attempted)?;
                 let device = attach_as_device(&*storage, &self.disk).await;
-                env.offers.set(
-                    self.disk.uuid,
-                    Some((to, device.map_err(|error| disk_fault(&error, &attempted))?)),
-                );
+                let device = device.map_err(|error| disk_fault(&error, &attempted))?;
+                let granted = env.transfers.grant(Grant::Disk { disk, to, device }).await;
+                granted.map_err(|error| error.to_fault(&attempted))?;
             }
             Ok(CallOutcome::default())
         }

@@ -58,7 +58,7 @@ enum Content {
 }
 
 async fn open_content(env: &NodeEnv, request: &CrossClusterRequest) -> Result<Content, Failure> {
-    let offer = env.cross_cluster_offers.check(&request.secret)?;
+    let offer = env.transfers.read(|grants| grants.offer(&request.secret))?;
     if let Some(file) = &request.file {
         let disk = offer.disks.iter().find(|disk| disk.uuid.to_string() == *file);
         return Ok(Content::Disk(open(env, disk.ok_or("there is no such disk")?).await?.0));

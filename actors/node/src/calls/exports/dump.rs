@@ -29,6 +29,7 @@ use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
 use gantry_wire::ErrorChain;
 
 use super::open;
+use crate::actors::services::DumpFile;
 use crate::bulk::connect;
 use crate::call_output::Reporter;
 use crate::calls::deadline::call_deadline;
@@ -40,7 +41,6 @@ use crate::calls::instance::detach_all;
 use crate::calls::{CallHandler, os_script};
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
-use crate::tables::grants::DumpFile;
 
 /// The deadline of a dump, longer than any dump takes. The call's timeout ends a dump that stalls.
 pub(crate) const DUMP_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
