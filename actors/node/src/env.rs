@@ -19,7 +19,7 @@ use gantry_storage::{Content, StorageRegistry};
 use tokio::sync::{Notify, watch};
 
 use crate::actors::hypervisor::HypervisorActors;
-use crate::actors::services::Transfers;
+use crate::actors::services::{ActorHandle, BackupsActor, Supervisor, Transfers};
 use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
 use crate::failpoints::CrashPoints;
@@ -27,10 +27,8 @@ use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
-use crate::tables::backups::BackupOperations;
 use crate::tables::downloads::Downloads;
 use crate::tables::metadata::MetadataServices;
-use crate::tables::nbd_exports::NbdExports;
 use crate::tables::replicas::ReplicaReports;
 use crate::tasks::TaskSpawner;
 
@@ -81,10 +79,10 @@ pub(crate) struct NodeEnv {
     pub(crate) self_fence_lock: tokio::sync::Mutex<()>,
     /// The actor that lets other nodes and clusters copy disks, dumps and images.
     pub(crate) transfers: Transfers,
-    /// Operations on backup repositories that continue between two calls.
-    pub(crate) backups: BackupOperations,
-    /// NBD exports of the backups that guests run from.
-    pub(crate) nbd_exports: NbdExports,
+    /// The actor whose children run the operations on backup repositories.
+    pub(crate) backups: ActorHandle<BackupsActor>,
+    /// The actor whose children export the backups that guests run from.
+    pub(crate) nbd_exports: ActorHandle<Supervisor>,
     /// Guests that have the metadata service.
     pub(crate) metadata: MetadataServices,
     /// Images that are being downloaded.
@@ -134,9 +132,9 @@ impl NodeEnv {
             run_once_lock: tokio::sync::Mutex::default(),
             self_fence_lock: tokio::sync::Mutex::default(),
             transfers: Transfers::default(),
-            backups: BackupOperations::default(),
+            backups: ActorHandle::default(),
             downloads: Downloads::default(),
-            nbd_exports: NbdExports::default(),
+            nbd_exports: ActorHandle::default(),
             metadata: MetadataServices::default(),
             link: OnceLock::new(),
             journal,

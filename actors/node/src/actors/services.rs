@@ -4,15 +4,23 @@
 //! network. That code runs in children, one for each piece of work, so that a panic ends only that
 //! work. `docs/design/services.md` says what each failure costs.
 
+mod backups;
 mod handle;
+mod supervisor;
 mod task;
+#[cfg(test)]
+pub(crate) mod testing;
 mod transfers;
 mod work_locks;
 
 use std::sync::Arc;
 
+pub(crate) use backups::BackupsActor;
+use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{SpawnError, System};
-pub(crate) use handle::ActorError;
+pub(crate) use handle::{ActorError, ActorHandle};
+pub(crate) use supervisor::Supervisor;
+pub(crate) use task::Task;
 pub(crate) use transfers::{
     CrossClusterOffer, DumpAccess, DumpFile, Grant, StreamRequest, Subject, Transfers,
 };
@@ -21,5 +29,10 @@ use crate::env::NodeEnv;
 
 /// Spawns the permanent actors, and connects their handles in `env`.
 pub(crate) fn start(system: &System, env: &Arc<NodeEnv>) -> Result<(), SpawnError> {
-    env.transfers.start(system, env)
+    let node = node_path(env.node);
+    env.transfers.start(system, env)?;
+    let backups = BackupsActor::new(Arc::clone(env));
+    env.backups.spawn(system, &node, "backups", move || backups.clone())?;
+    env.nbd_exports.spawn(system, &node, "nbd-exports", || Supervisor)?;
+    Ok(())
 }

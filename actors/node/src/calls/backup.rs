@@ -1,4 +1,5 @@
-//! The handler of [`NodeBackup`]. An unfinished task stays in memory between calls.
+//! The handler of [`NodeBackup`]. It runs in a backup actor, which keeps an unfinished task between
+//! calls.
 
 pub(crate) mod checkpoints;
 pub(crate) mod live_restore;
@@ -12,7 +13,7 @@ use gantry_backup::{
     BackupError, BackupOperation, OpenRepository, Progress, PruneOperation, RestoreOperation,
     VerifyOperation,
 };
-use gantry_hv::DeadlineState;
+use gantry_hv::{DeadlineState, ShutdownDeadline};
 use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{
@@ -22,7 +23,6 @@ use gantry_model::rpc::facts::Fact;
 use gantry_wire::ErrorChain;
 use sources::{check_scratch, open_disk_writable, release, uses_scratch};
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::CallHandler;
 use super::disk::transfer::Failure;
@@ -30,12 +30,6 @@ use super::disk::{ensure_not_in_use, recover_by_repeating};
 use super::exports::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
 use crate::calls::deadline::call_deadline;
 use crate::env::NodeEnv;
-
-/// The key of the call's task in `env.backups`. An instance has at most one task, so a new task
-/// replaces the one that a lost job has left behind.
-fn task_key(call: &NodeBackup) -> Uuid {
-    call.instance().map_or(call.task_id, |instance| instance.0)
-}
 
 pub(super) async fn run_repository_io<T: Send + 'static>(
     env: &NodeEnv,
@@ -120,17 +114,19 @@ async fn begin(
 }
 
 /// Runs the task for about `time_slice`. Returns the progress if it is unfinished, in which case it
-/// stays in `env.backups`.
+/// stays in `operation`.
 async fn advance(
     env: &NodeEnv,
     call: &NodeBackup,
+    operation: &mut Option<Box<dyn BackupOperation>>,
+    mut deadline: ShutdownDeadline,
     time_slice: Duration,
     outcome: &mut CallOutcome,
 ) -> Result<Option<gantry_model::rpc::progress::Progress>, Failure> {
     let started_at = Instant::now();
     if let BackupAction::Live(live) = &call.action {
         if live.stage == LiveStage::End {
-            env.nbd_exports.end(live.instance);
+            live_restore::end_export(env, live.instance);
             return Ok(None);
         }
         live_restore::export_backup(env, &call.repository, live).await?;
@@ -138,27 +134,24 @@ async fn advance(
             LiveStage::AddOverlays => {
                 return live_restore::add_overlays(env, live).await.map(|()| None);
             }
-            LiveStage::Merge => return live_restore::merge(env, live, time_slice).await,
+            LiveStage::Merge => return live_restore::merge(env, live, deadline, time_slice).await,
             LiveStage::Fill { .. } | LiveStage::End => {}
         }
     }
-    let mut deadline = call.instance().map(|_| call_deadline(DUMP_TIMEOUT));
-    if env.backups.lock().get(&task_key(call)).is_none_or(|(id, _)| *id != call.task_id) {
-        let _replaced = env.backups.lock().remove(&task_key(call));
+    if operation.is_none() {
         let Some(work) = begin(env, call, outcome).await? else { return Ok(None) };
-        env.backups.lock().insert(task_key(call), (call.task_id, work));
+        *operation = Some(work);
     }
     loop {
-        if deadline.as_mut().is_some_and(|deadline| deadline.state() == DeadlineState::Canceled) {
+        if deadline.state() == DeadlineState::Canceled {
             return Err(Canceled.into());
         }
         if uses_scratch(&call.action) {
             check_scratch(env).await?;
         }
-        let parked = env.backups.lock().remove(&task_key(call));
-        let (id, mut work) = parked.ok_or(Canceled)?;
+        let mut work = operation.take().ok_or(Canceled)?;
         let (progress, work) = run_repository_io(env, move || Ok((work.step(), work))).await?;
-        env.backups.lock().insert(task_key(call), (id, work));
+        *operation = Some(work);
         gantry_host::stall::report_progress();
         match progress? {
             Progress::Done(summary) => {
@@ -172,10 +165,14 @@ async fn advance(
 }
 
 /// Releases the task's resources, whether it has succeeded or not. Returns warnings.
-async fn release_task(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
-    let parked = env.backups.lock().remove(&task_key(call));
-    let abandon = move || match parked {
-        Some((_, mut work)) => work.abandon(),
+async fn release_task(
+    env: &NodeEnv,
+    call: &NodeBackup,
+    operation: Option<Box<dyn BackupOperation>>,
+    is_done: bool,
+) -> Vec<String> {
+    let abandon = move || match operation {
+        Some(mut work) => work.abandon(),
         None => Ok(()),
     };
     let abandoned = run_repository_io(env, abandon).await;
@@ -184,8 +181,18 @@ async fn release_task(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<St
     warnings
 }
 
-async fn execute_backup_call(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
-    let attempted = format!("use repository {}", call.repository.name);
+fn describe_attempt(call: &NodeBackup) -> String {
+    format!("use repository {}", call.repository.name)
+}
+
+/// Continues `operation`, or starts the task if there is none. Leaves an unfinished task there.
+pub(crate) async fn execute_backup_call(
+    env: &NodeEnv,
+    call: &NodeBackup,
+    operation: &mut Option<Box<dyn BackupOperation>>,
+    deadline: ShutdownDeadline,
+) -> Result<CallOutcome, Fault> {
+    let attempted = describe_attempt(call);
     let mut outcome = CallOutcome::default();
     if let Some(time_slice) = call.report_after {
         // Check on every call, because a guest can be started without the master.
@@ -199,7 +206,7 @@ async fn execute_backup_call(env: &NodeEnv, call: &NodeBackup) -> Result<CallOut
         for disk in exclusive_disks {
             ensure_not_in_use(env, disk, &attempted).await?;
         }
-        match advance(env, call, time_slice.into(), &mut outcome).await {
+        match advance(env, call, operation, deadline, time_slice.into(), &mut outcome).await {
             Ok(Some(progress)) => {
                 let unfinished = NodeBackup::outcome(progress.done).with_progress(progress);
                 return Ok(CallOutcome { warnings: outcome.warnings, ..unfinished });
@@ -208,18 +215,34 @@ async fn execute_backup_call(env: &NodeEnv, call: &NodeBackup) -> Result<CallOut
             Err(error) => {
                 // The rollback repeats the cleanup and reports its warnings.
                 let is_done = false;
-                let _warnings = release_task(env, call, is_done).await;
+                let _warnings = release_task(env, call, operation.take(), is_done).await;
                 return Err(transfer_fault(&error, &attempted));
             }
         }
     }
-    outcome.warnings.extend(release_task(env, call, call.report_after.is_some()).await);
+    let is_done = call.report_after.is_some();
+    outcome.warnings.extend(release_task(env, call, operation.take(), is_done).await);
     Ok(outcome)
+}
+
+/// Passes the call to its backup actor.
+async fn delegate(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
+    let deadline = call_deadline(DUMP_TIMEOUT);
+    let error = match env.backups.execute(call, &deadline).await {
+        Ok(answer) => return answer,
+        Err(error) => error,
+    };
+    if call.report_after.is_some() {
+        // The actor may have failed while the guest was paused. The rollback repeats the cleanup.
+        let cleanup = NodeBackup { report_after: None, ..call.clone() };
+        let _repeated = env.backups.execute(&cleanup, &deadline).await;
+    }
+    Err(error.to_fault(&describe_attempt(call)))
 }
 
 impl CallHandler for NodeBackup {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        execute_backup_call(env, self).boxed()
+        delegate(env, self).boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {

@@ -225,7 +225,7 @@ impl CallHandler for InstanceStop {
             env.resources_changed.notify_one();
             if stopped.is_ok() {
                 // A lost job may have left NBD exports behind.
-                env.nbd_exports.end(self.instance);
+                super::backup::live_restore::end_export(env, self.instance);
             }
             let stopped = stopped.map_err(|error| match error {
                 // The guest's state is the whole message, so no context is added.

@@ -17,7 +17,7 @@ mod node;
 mod os_script;
 mod queue;
 
-pub(crate) use backup::query_repository;
+pub(crate) use backup::{execute_backup_call, query_repository};
 pub(crate) use deadline::with_deadline_handle;
 pub(crate) use disk::grow::query_disk_capacity;
 pub(crate) use disk::mirror::query_mirror_state;

@@ -3,8 +3,6 @@
 //! [`NodeEnv`](crate::env::NodeEnv) holds these tables, so they must not depend on it or on the
 //! handlers that use them.
 
-pub(crate) mod backups;
 pub(crate) mod downloads;
 pub(crate) mod metadata;
-pub(crate) mod nbd_exports;
 pub(crate) mod replicas;
