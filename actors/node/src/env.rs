@@ -19,7 +19,7 @@ use gantry_storage::{Content, StorageRegistry};
 use tokio::sync::{Notify, watch};
 
 use crate::actors::hypervisor::HypervisorActors;
-use crate::actors::services::{ActorHandle, BackupsActor, Supervisor, Transfers};
+use crate::actors::services::{ActorHandle, BackupsActor, DownloadsActor, Supervisor, Transfers};
 use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
 use crate::failpoints::CrashPoints;
@@ -27,7 +27,6 @@ use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
-use crate::tables::downloads::Downloads;
 use crate::tables::metadata::MetadataServices;
 use crate::tables::replicas::ReplicaReports;
 use crate::tasks::TaskSpawner;
@@ -85,8 +84,8 @@ pub(crate) struct NodeEnv {
     pub(crate) nbd_exports: ActorHandle<Supervisor>,
     /// Guests that have the metadata service.
     pub(crate) metadata: MetadataServices,
-    /// Images that are being downloaded.
-    pub(crate) downloads: Downloads,
+    /// The actor whose children download images.
+    pub(crate) downloads: ActorHandle<DownloadsActor>,
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     journal: Arc<Journal>,
@@ -133,7 +132,7 @@ impl NodeEnv {
             self_fence_lock: tokio::sync::Mutex::default(),
             transfers: Transfers::default(),
             backups: ActorHandle::default(),
-            downloads: Downloads::default(),
+            downloads: ActorHandle::default(),
             nbd_exports: ActorHandle::default(),
             metadata: MetadataServices::default(),
             link: OnceLock::new(),

@@ -5,6 +5,7 @@
 //! work. `docs/design/services.md` says what each failure costs.
 
 mod backups;
+mod downloads;
 mod handle;
 mod supervisor;
 mod task;
@@ -16,6 +17,7 @@ mod work_locks;
 use std::sync::Arc;
 
 pub(crate) use backups::BackupsActor;
+pub(crate) use downloads::{DownloadStatus, DownloadsActor, ImageDownloadError};
 use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{SpawnError, System};
 pub(crate) use handle::{ActorError, ActorHandle};
@@ -34,5 +36,6 @@ pub(crate) fn start(system: &System, env: &Arc<NodeEnv>) -> Result<(), SpawnErro
     let backups = BackupsActor::new(Arc::clone(env));
     env.backups.spawn(system, &node, "backups", move || backups.clone())?;
     env.nbd_exports.spawn(system, &node, "nbd-exports", || Supervisor)?;
+    env.downloads.spawn(system, &node, "downloads", DownloadsActor::factory(Arc::clone(env)))?;
     Ok(())
 }

@@ -3,6 +3,5 @@
 //! [`NodeEnv`](crate::env::NodeEnv) holds these tables, so they must not depend on it or on the
 //! handlers that use them.
 
-pub(crate) mod downloads;
 pub(crate) mod metadata;
 pub(crate) mod replicas;

@@ -16,13 +16,10 @@ use gantry_storage::{Content, find_checksum, verify_checksum};
 use gantry_wire::ErrorChain;
 use tokio::sync::watch;
 
+use crate::actors::services::{DownloadStatus, ImageDownloadError};
 use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::env::NodeEnv;
 use crate::storage::images::{ImageFiles, open_allowed};
-use crate::tables::downloads::{DownloadHandle, DownloadStatus, ImageDownloadError};
-
-/// Longer than any download takes. A download that stalls fails much earlier.
-const DOWNLOAD_DAYS_MAX: u64 = 7;
 
 /// Checking a large image's signature takes minutes. Must be below the call's stall timeout.
 const SIGNATURE_TIMEOUT: Duration = Duration::from_secs(9 * 60);
@@ -88,7 +85,7 @@ fn build_client() -> Result<Client, RequestError> {
 }
 
 /// Fetches the small files first, so that a mistake in their URLs shows at once.
-async fn download_files(
+pub(crate) async fn download_files(
     content: Content,
     files: ImageFiles,
     source: ImageSource,
@@ -117,35 +114,6 @@ async fn download_files(
     Ok(())
 }
 
-/// Starts a download in a task of its own, so that it keeps running between two calls.
-fn start(
-    env: &NodeEnv,
-    image: ImageUuid,
-    source: &ImageSource,
-) -> Result<DownloadHandle, ImageDownloadError> {
-    if !env.can_download {
-        return Err(ImageDownloadError::Simulated);
-    }
-    let content = env.content.clone();
-    let files = ImageFiles::new(&env.state_dir, image);
-    let source = source.clone();
-    let (status, handle) = watch::channel(DownloadStatus::default());
-    let task = async move {
-        let timeout = Duration::from_secs(DOWNLOAD_DAYS_MAX * 24 * 60 * 60);
-        let result = tokio::select! {
-            biased;
-            () = status.closed() => return,
-            result = download_files(content, files, source, &status) => result,
-            () = tokio::time::sleep(timeout) => {
-                Err(ImageDownloadError::TimedOut { days: DOWNLOAD_DAYS_MAX })
-            }
-        };
-        status.send_modify(|status| status.result = Some(result.map_err(Arc::new)));
-    };
-    env.tasks.get().ok_or(ImageDownloadError::AgentNotRunning)?.spawn(task)?;
-    Ok(handle)
-}
-
 /// Waits for a download, starting it if necessary. Returns its progress if it is still running
 /// after `timeout`.
 pub(crate) async fn wait(
@@ -158,7 +126,10 @@ pub(crate) async fn wait(
     if !locations.into_iter().flatten().any(|location| is_download(location)) {
         return Ok(None);
     }
-    let mut handle = env.downloads.get_or_start(image, || start(env, image, source))?;
+    if !env.can_download {
+        return Err(ImageDownloadError::Simulated.into());
+    }
+    let mut handle = env.downloads.get_or_start(image, source.clone()).await?;
     let ended = handle.wait_for(|status| status.result.is_some());
     let is_running = tokio::time::timeout(timeout, ended).await.is_err();
     let status = handle.borrow().clone();
@@ -172,8 +143,8 @@ pub(crate) async fn wait(
         }));
     }
     env.downloads.end(image);
-    // There is no result if the task was dropped together with the node's actor.
-    status.result.ok_or(ImageDownloadError::AgentNotRunning)??;
+    // There is no result if the actor has failed too often, or has stopped with the node.
+    status.result.ok_or(ImageDownloadError::Stopped)??;
     Ok(None)
 }
 
