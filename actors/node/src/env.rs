@@ -27,7 +27,6 @@ use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
-use crate::tables::metadata::MetadataServices;
 use crate::tables::replicas::ReplicaReports;
 use crate::tasks::TaskSpawner;
 
@@ -82,8 +81,8 @@ pub(crate) struct NodeEnv {
     pub(crate) backups: ActorHandle<BackupsActor>,
     /// The actor whose children export the backups that guests run from.
     pub(crate) nbd_exports: ActorHandle<Supervisor>,
-    /// Guests that have the metadata service.
-    pub(crate) metadata: MetadataServices,
+    /// The actor whose children serve metadata to one guest each.
+    pub(crate) metadata: ActorHandle<Supervisor>,
     /// The actor whose children download images.
     pub(crate) downloads: ActorHandle<DownloadsActor>,
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
@@ -134,7 +133,7 @@ impl NodeEnv {
             backups: ActorHandle::default(),
             downloads: ActorHandle::default(),
             nbd_exports: ActorHandle::default(),
-            metadata: MetadataServices::default(),
+            metadata: ActorHandle::default(),
             link: OnceLock::new(),
             journal,
             platform: system.platform().clone(),

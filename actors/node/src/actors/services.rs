@@ -37,5 +37,6 @@ pub(crate) fn start(system: &System, env: &Arc<NodeEnv>) -> Result<(), SpawnErro
     env.backups.spawn(system, &node, "backups", move || backups.clone())?;
     env.nbd_exports.spawn(system, &node, "nbd-exports", || Supervisor)?;
     env.downloads.spawn(system, &node, "downloads", DownloadsActor::factory(Arc::clone(env)))?;
+    env.metadata.spawn(system, &node, "metadata", || Supervisor)?;
     Ok(())
 }

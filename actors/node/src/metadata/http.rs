@@ -15,10 +15,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use crate::env::NodeEnv;
+use super::GuestMetadata;
 use crate::scripts::Scripts;
 use crate::storage::images::open_allowed;
-use crate::tables::metadata::GuestMetadata;
 
 const HEAD_BYTES_MAX: usize = 8192;
 
@@ -130,12 +129,12 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(env: &NodeEnv, guest_data: Arc<GuestMetadata>) -> Self {
-        Self {
-            guest_data,
-            scripts: Arc::clone(&env.scripts),
-            allowed: env.content.images().clone(),
-        }
+    pub(super) fn new(
+        guest_data: Arc<GuestMetadata>,
+        scripts: Arc<dyn Scripts>,
+        allowed: ImagePaths,
+    ) -> Self {
+        Self { guest_data, scripts, allowed }
     }
 
     /// Opens a file on a thread that may block.

@@ -5,7 +5,9 @@
 //! delay in between.
 
 mod dhcp;
+mod guest;
 mod http;
+mod service;
 
 use std::error::Error;
 use std::io;
@@ -19,19 +21,17 @@ use gantry_model::config::GuestSpec;
 use gantry_model::config::metadata::SERVICE_ADDRESS;
 use gantry_model::params::HypervisorKind;
 use gantry_wire::ErrorChain;
+pub(crate) use guest::GuestMetadata;
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
+use service::Service;
 
 use crate::env::NodeEnv;
-use crate::tables::metadata::GuestMetadata;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// The delay after each request. With less, a guest could keep a thread of the daemon busy.
 const REQUEST_DELAY: Duration = Duration::from_millis(20);
-
-/// How often a service checks whether its tap device still exists.
-const TAP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 fn bind(tap: &str, kind: SockType, address: SocketAddrV4) -> io::Result<OwnedFd> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -69,28 +69,17 @@ pub(crate) async fn serve(
         return Err("its communication interface has no IPv4 address".into());
     };
     let tap = gantry_hv::kvm::tap_name(nic);
-    let index = if_nametoindex(tap.as_str()).map_err(|_| "the guest has no tap")?;
-    if !env.metadata.add(index, &guest_data) {
+    let tap_index = if_nametoindex(tap.as_str()).map_err(|_| "the guest has no tap")?;
+    // Linux does not reuse an index, so a service of an earlier guest has another name.
+    let name = format!("{}.{tap_index}", spec.instance);
+    if env.metadata.has_child(name.clone()).await? {
         return Ok(());
     }
     let [dhcp, http] = set_up(env, &tap).await?;
-    let server = http::Server::new(env, guest_data);
-    let work = async move {
-        let gone = async {
-            while if_nametoindex(tap.as_str()) == Ok(index) {
-                tokio::time::sleep(TAP_CHECK_INTERVAL).await;
-            }
-        };
-        let error = tokio::select! {
-            biased;
-            () = gone => return,
-            Err(error) = dhcp::serve(dhcp.into(), address) => error,
-            Err(error) = server.serve(http.into(), address) => error,
-        };
-        tracing::warn!(tap, %error, "the metadata service of a guest has ended");
-    };
-    let tasks = env.tasks.get().ok_or("the node is starting")?;
-    Ok(tasks.spawn(work)?)
+    let server =
+        http::Server::new(guest_data, Arc::clone(&env.scripts), env.content.images().clone());
+    let service = Service { tap, tap_index, address, dhcp, http, server };
+    Ok(env.metadata.start_child(name, service).await?)
 }
 
 /// Serves a guest if it has a communication interface. A failure is returned as a warning, because

@@ -3,5 +3,4 @@
 //! [`NodeEnv`](crate::env::NodeEnv) holds these tables, so they must not depend on it or on the
 //! handlers that use them.
 
-pub(crate) mod metadata;
 pub(crate) mod replicas;

@@ -27,9 +27,8 @@ use crate::calls::disk::transfer::{Failure, run_disk_io};
 use crate::calls::exports::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
 use crate::calls::{CallHandler, images, os_script};
 use crate::env::NodeEnv;
-use crate::metadata;
+use crate::metadata::{self, GuestMetadata};
 use crate::storage::images::ImageFiles;
-use crate::tables::metadata::GuestMetadata;
 
 const ERROR_CONTEXT: &str = "run the helper guest";
 

@@ -1,14 +1,11 @@
-//! The guests that have the metadata service, and the data that it serves to each.
+//! The data that the metadata service serves to a guest.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 
 use gantry_model::config::GuestSpec;
 use gantry_model::config::metadata::Metadata;
 use gantry_model::params::{PrivateParams, SecretParams};
-use parking_lot::Mutex;
 
 /// The data that the metadata service serves to one guest.
 pub(crate) struct GuestMetadata {
@@ -37,19 +34,5 @@ impl GuestMetadata {
 
     pub(crate) fn was_fetched(&self) -> bool {
         self.was_fetched.load(Ordering::Relaxed)
-    }
-}
-
-/// The running services, by the interface index of their tap device, which Linux does not reuse.
-#[derive(Default)]
-pub(crate) struct MetadataServices(Mutex<BTreeMap<u32, Weak<GuestMetadata>>>);
-
-impl MetadataServices {
-    /// Registers a service. Returns false if the tap device already has one.
-    pub(crate) fn add(&self, index: u32, guest_data: &Arc<GuestMetadata>) -> bool {
-        let mut services = self.0.lock();
-        services.retain(|_, guest_data| guest_data.strong_count() > 0);
-        let added = Arc::downgrade(guest_data);
-        services.entry(index).or_insert_with(|| added.clone()).ptr_eq(&added)
     }
 }
