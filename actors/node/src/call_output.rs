@@ -1,14 +1,18 @@
-//! Buffers the output of long-running calls until the master fetches it for the job's log.
+//! The actor at `/node/<uuid>/call-output`, which buffers the output of long-running calls until
+//! the master fetches it for the job's log.
 //!
-//! The lines are only informational. They are not journaled, and are gone if a reply is lost.
+//! The lines are only informational. They are not journaled, and are gone if a reply is lost or the
+//! actor fails.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::progress::Progress;
-use parking_lot::{Mutex, MutexGuard};
+use gantry_runtime::{Actor, Protocol};
 use tokio::time::Instant;
+
+use crate::actors::services::ActorHandle;
 
 /// Maximum number of lines between two fetches. The cluster keeps a job's log for weeks.
 const LINES_MAX: usize = 40;
@@ -26,42 +30,61 @@ struct PendingOutput {
 
 /// The pending output per instance. The instance's lock ensures that only one job produces it.
 #[derive(Default)]
-pub(crate) struct CallOutput(Mutex<BTreeMap<InstanceUuid, PendingOutput>>);
+pub(crate) struct CallOutput(BTreeMap<InstanceUuid, PendingOutput>);
 
 impl CallOutput {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, PendingOutput>> {
-        self.0.lock()
-    }
-
     /// Appends a line, and drops the oldest one if there are too many.
-    pub(crate) fn push_line(&self, instance: InstanceUuid, line: &str) {
-        let mut buffers = self.lock();
-        let buffer = buffers.entry(instance).or_default();
+    fn push_line(&mut self, instance: InstanceUuid, line: &str) {
+        let buffer = self.0.entry(instance).or_default();
         buffer.lines.push_back(line.chars().take(LINE_CHARS_MAX).collect());
         if buffer.lines.len() > LINES_MAX {
             buffer.has_gap = buffer.lines.pop_front().is_some();
         }
     }
 
-    /// Removes the lines, and the latest progress, that the master has not fetched yet.
-    pub(crate) fn take(&self, instance: InstanceUuid) -> (Vec<String>, Option<Progress>) {
+    fn take(&mut self, instance: InstanceUuid) -> (Vec<String>, Option<Progress>) {
         let PendingOutput { lines, has_gap, progress } =
-            self.lock().remove(&instance).unwrap_or_default();
+            self.0.remove(&instance).unwrap_or_default();
         let gap = has_gap.then(|| "(some lines are left out)".to_owned());
         (gap.into_iter().chain(lines).collect(), progress)
     }
 }
 
+impl Actor for CallOutput {
+    const KIND: &'static str = "call-output";
+
+    fn protocol() -> Protocol<Self> {
+        Protocol::new()
+    }
+}
+
+impl ActorHandle<CallOutput> {
+    /// Appends lines. They share one request, so that a burst cannot fill the mailbox.
+    pub(crate) fn push_lines(&self, instance: InstanceUuid, lines: Vec<String>) {
+        self.tell(move |output, _| {
+            for line in &lines {
+                output.push_line(instance, line);
+            }
+        });
+    }
+
+    /// Removes the lines, and the latest progress, that the master has not fetched yet. Returns
+    /// nothing if the actor fails, which must not fail a call.
+    pub(crate) async fn take(&self, instance: InstanceUuid) -> (Vec<String>, Option<Progress>) {
+        self.ask(move |output, _| output.take(instance)).await.unwrap_or_default()
+    }
+}
+
 /// Reports progress less often the longer the work takes: about 25 times in its first hour.
 pub(crate) struct Reporter<'a> {
-    output: &'a CallOutput,
+    output: &'a ActorHandle<CallOutput>,
     instance: InstanceUuid,
     started_at: Instant,
     next: Duration,
 }
 
 impl<'a> Reporter<'a> {
-    pub(crate) fn new(output: &'a CallOutput, instance: InstanceUuid) -> Self {
+    pub(crate) fn new(output: &'a ActorHandle<CallOutput>, instance: InstanceUuid) -> Self {
         Self { output, instance, started_at: Instant::now(), next: REPORT_INTERVAL_MIN }
     }
 
@@ -69,7 +92,10 @@ impl<'a> Reporter<'a> {
         let elapsed = self.started_at.elapsed();
         if elapsed >= self.next {
             self.next = elapsed + elapsed / 4 + REPORT_INTERVAL_MIN;
-            self.output.lock().entry(self.instance).or_default().progress = Some(progress);
+            let instance = self.instance;
+            self.output.tell(move |output, _| {
+                output.0.entry(instance).or_default().progress = Some(progress);
+            });
         }
     }
 }
@@ -77,14 +103,22 @@ impl<'a> Reporter<'a> {
 #[cfg(test)]
 mod tests {
     use gantry_model::rpc::progress::Activity;
+    use gantry_runtime::{Platform, System, simulate};
 
     use super::*;
+    use crate::actors::services::testing::{kill, new_system, path};
 
     const WEB: InstanceUuid = InstanceUuid(uuid::Uuid::nil());
 
+    fn start(system: &System) -> ActorHandle<CallOutput> {
+        let output = ActorHandle::<CallOutput>::default();
+        output.spawn(system, &path("/node"), "output", CallOutput::default).expect("spawned");
+        output
+    }
+
     #[test]
     fn overflow_keeps_the_last_lines_and_marks_the_gap() {
-        let output = CallOutput::default();
+        let mut output = CallOutput::default();
         for number in 0..100 {
             output.push_line(WEB, &number.to_string());
         }
@@ -93,16 +127,32 @@ mod tests {
         assert!(output.take(WEB).0.is_empty());
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_hour_of_work_has_few_reports() {
-        let output = CallOutput::default();
-        let mut reporter = Reporter::new(&output, WEB);
-        let mut reported = Vec::new();
-        for second in 0..3600 {
-            reporter.report(Progress::new(Activity::Download, second, 3600));
-            reported.extend(output.take(WEB).1.map(|progress| progress.done));
-            tokio::time::advance(Duration::from_secs(1)).await;
-        }
-        assert!(reported[0] == 5 && (20..30).contains(&reported.len()), "{reported:?}");
+    #[test]
+    fn an_hour_of_work_has_few_reports() {
+        simulate(async {
+            let system = new_system(Platform::simulated(1));
+            let output = start(&system);
+            let mut reporter = Reporter::new(&output, WEB);
+            let mut reported = Vec::new();
+            for second in 0..3600 {
+                reporter.report(Progress::new(Activity::Download, second, 3600));
+                reported.extend(output.take(WEB).await.1.map(|progress| progress.done));
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+            assert!(reported[0] == 5 && (20..30).contains(&reported.len()), "{reported:?}");
+        });
+    }
+
+    #[test]
+    fn output_continues_after_a_failure_of_the_actor() {
+        simulate(async {
+            let system = new_system(Platform::simulated(1));
+            let output = start(&system);
+            output.push_lines(WEB, vec!["before".to_owned()]);
+            assert_eq!(output.take(WEB).await.0, ["before"]);
+            kill(&system, "/node/output").await;
+            output.push_lines(WEB, vec!["after".to_owned()]);
+            assert_eq!(output.take(WEB).await.0, ["after"]);
+        });
     }
 }

@@ -2,22 +2,24 @@
 //! connecting and then sending a byte or closing the connection.
 //!
 //! The listener is created when the delay is planned, so that it exists before the job log names
-//! it. The delay then takes it over. If the daemon has restarted in between, the listener is
-//! created again at the same path.
+//! it. The delay then takes it over. In between, the actor at `/node/<uuid>/delays` owns it. If
+//! that actor or the daemon has restarted, the listener is created again at the same path.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::time::Duration;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DelaySocket, NodeDelay};
-use parking_lot::Mutex;
+use gantry_runtime::{Actor, Protocol};
 use tokio::io::AsyncReadExt as _;
-use tokio::net::UnixListener;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
+
+use crate::actors::services::ActorHandle;
 
 /// How long a listener waits for its delay, which starts within milliseconds once its job is in the
 /// Raft log. A lower value makes a slow master's delay bind its socket again; a higher one only
@@ -29,7 +31,7 @@ const DIRECTORY_MODE: u32 = 0o700;
 
 /// The listeners that no delay has taken yet, by path.
 #[derive(Default)]
-pub(crate) struct DelaySockets(Mutex<BTreeMap<String, IdleListener>>);
+pub(crate) struct DelaySockets(BTreeMap<String, IdleListener>);
 
 struct IdleListener {
     listener: UnixListener,
@@ -37,8 +39,7 @@ struct IdleListener {
 }
 
 impl DelaySockets {
-    /// Creates a socket whose path `id` makes unique, and returns the path.
-    pub(crate) fn open(&self, id: Uuid) -> Result<String, Fault> {
+    fn open(&mut self, id: Uuid) -> Result<String, Fault> {
         // Short, because the path of a socket has at most 108 bytes.
         let directory = std::env::temp_dir().join(format!("gantry-delay-{}", id.simple()));
         let path = directory.join("sock").to_string_lossy().into_owned();
@@ -48,17 +49,56 @@ impl DelaySockets {
         Ok(path)
     }
 
+    fn take(&mut self, path: &str) -> Result<UnixListener, Fault> {
+        self.0.remove(path).map_or_else(|| bind(path), |waiting| Ok(waiting.listener))
+    }
+
+    fn put(&mut self, path: String, listener: UnixListener) {
+        self.0.insert(path, IdleListener { listener, since: Instant::now() });
+    }
+
+    fn drop_unused(&mut self) {
+        self.0.retain(|path, waiting| {
+            let is_recent = waiting.since.elapsed() < UNUSED_TIMEOUT;
+            if !is_recent {
+                unbind(path);
+            }
+            is_recent
+        });
+    }
+}
+
+impl Actor for DelaySockets {
+    const KIND: &'static str = "delays";
+
+    fn protocol() -> Protocol<Self> {
+        Protocol::new()
+    }
+}
+
+impl ActorHandle<DelaySockets> {
+    /// Creates a socket whose path `id` makes unique, and returns the path.
+    pub(crate) async fn open(&self, id: Uuid) -> Result<String, Fault> {
+        let opened = self.ask(move |sockets, _| sockets.open(id)).await;
+        opened.map_err(|error| error.to_fault("make the socket of a delay"))?
+    }
+
     /// Waits for `duration`, or until a client interrupts the delay.
     pub(crate) async fn wait(
         &self,
         socket: &DelaySocket,
         duration: Duration,
     ) -> Result<CallOutcome, Fault> {
+        let path = socket.path.clone();
+        let taken = self.ask(move |sockets, _| sockets.take(&path)).await;
+        let listener = taken.map_err(|error| error.to_fault("take the socket of a delay"))??;
+        let attempted = format!("accept a connection at {}", socket.path);
+        // A tokio socket is tied to the thread that registers it, so the actor keeps plain ones.
+        let registered = listener.try_clone().and_then(tokio::net::UnixListener::from_std);
+        let registered = registered.map_err(|error| io_fault(&attempted, &error))?;
         let started_at = Instant::now();
         let end = started_at + duration;
-        let taken = self.lock().remove(&socket.path);
-        let listener = taken.map_or_else(|| bind(&socket.path), |waiting| Ok(waiting.listener))?;
-        let accepted = timeout_at(end, listener.accept()).await;
+        let accepted = timeout_at(end, registered.accept()).await;
         let Ok(accepted) = accepted else {
             if socket.keep {
                 self.put(socket.path.clone(), listener);
@@ -67,7 +107,6 @@ impl DelaySockets {
             }
             return Ok(CallOutcome::default());
         };
-        let attempted = format!("accept a connection at {}", socket.path);
         let (mut connection, _) = accepted.map_err(|error| io_fault(&attempted, &error))?;
         let left = end.saturating_duration_since(Instant::now()).as_secs();
         let mut notes = vec![format!("Received connection, time to go is {left}")];
@@ -86,28 +125,14 @@ impl DelaySockets {
     }
 
     fn put(&self, path: String, listener: UnixListener) {
-        self.lock().insert(path, IdleListener { listener, since: Instant::now() });
-    }
-
-    fn drop_unused(&self) {
-        self.lock().retain(|path, waiting| {
-            let is_recent = waiting.since.elapsed() < UNUSED_TIMEOUT;
-            if !is_recent {
-                unbind(path);
-            }
-            is_recent
-        });
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, IdleListener>> {
-        self.0.lock()
+        self.tell(move |sockets, _| sockets.put(path, listener));
     }
 }
 
-/// Removes the sockets when the daemon stops.
+/// Removes the sockets when the actor stops or fails.
 impl Drop for DelaySockets {
     fn drop(&mut self) {
-        for path in self.lock().keys() {
+        for path in self.0.keys() {
             unbind(path);
         }
     }
@@ -125,7 +150,9 @@ fn bind(path: &str) -> Result<UnixListener, Fault> {
         Some(directory) => std::fs::DirBuilder::new().mode(DIRECTORY_MODE).create(directory),
         None => Ok(()),
     };
-    created.and_then(|()| UnixListener::bind(path)).map_err(|error| io_fault(&attempted, &error))
+    let bound = created.and_then(|()| UnixListener::bind(path));
+    let listener = bound.and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
+    listener.map_err(|error| io_fault(&attempted, &error))
 }
 
 fn unbind(path: &str) {
@@ -152,7 +179,10 @@ mod tests {
     use std::os::unix::net::UnixStream;
     use std::sync::atomic::{AtomicU32, Ordering};
 
+    use gantry_runtime::{Platform, RealConfig, System};
+
     use super::*;
+    use crate::actors::services::testing::{kill, new_system, path};
 
     const LONG: Duration = Duration::from_secs(600);
 
@@ -161,6 +191,14 @@ mod tests {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let next = NEXT.fetch_add(1, Ordering::Relaxed);
         Uuid::from_u64_pair(std::process::id().into(), next.into())
+    }
+
+    /// Starts the actor on real threads, because a simulation has no sockets.
+    fn start() -> (System, ActorHandle<DelaySockets>) {
+        let system = new_system(Platform::real(RealConfig::default()).expect("threads"));
+        let sockets = ActorHandle::<DelaySockets>::default();
+        sockets.spawn(&system, &path("/node"), "delays", DelaySockets::default).expect("spawned");
+        (system, sockets)
     }
 
     fn socket_at(path: &str, keep: bool) -> DelaySocket {
@@ -175,8 +213,8 @@ mod tests {
     #[tokio::test]
     async fn a_byte_or_the_end_of_the_connection_ends_the_wait() {
         for sends in [true, false] {
-            let sockets = DelaySockets::default();
-            let path = sockets.open(id()).expect("a socket");
+            let (_system, sockets) = start();
+            let path = sockets.open(id()).await.expect("a socket");
             let mut connection = UnixStream::connect(&path).expect("it listens before the wait");
             if sends {
                 connection.write_all(b"x").expect("somebody reads");
@@ -193,8 +231,8 @@ mod tests {
     // covers: C33
     #[tokio::test]
     async fn a_silent_connection_does_not_end_the_wait() {
-        let sockets = DelaySockets::default();
-        let path = sockets.open(id()).expect("a socket");
+        let (_system, sockets) = start();
+        let path = sockets.open(id()).await.expect("a socket");
         let connection = UnixStream::connect(&path).expect("connects");
         let short = Duration::from_millis(20);
         let outcome = sockets.wait(&socket_at(&path, true), short).await.expect("waits");
@@ -206,10 +244,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_lost_with_the_daemon_is_recreated_at_the_same_path() {
-        let path = DelaySockets::default().open(id()).expect("a socket");
+    async fn a_socket_lost_with_its_actor_is_recreated_at_the_same_path() {
+        let (system, sockets) = start();
+        let path = sockets.open(id()).await.expect("a socket");
+        kill(&system, "/node/delays").await;
         assert!(!exists(&path));
-        let sockets = DelaySockets::default();
         let socket = socket_at(&path, false);
         let wait = sockets.wait(&socket, LONG);
         let interrupt = async {
@@ -227,7 +266,7 @@ mod tests {
 
     #[tokio::test]
     async fn unused_sockets_are_removed() {
-        let sockets = DelaySockets::default();
+        let mut sockets = DelaySockets::default();
         let old = sockets.open(id()).expect("a socket");
         tokio::time::pause();
         tokio::time::advance(UNUSED_TIMEOUT).await;

@@ -65,9 +65,10 @@ pub(crate) struct NodeEnv {
     pub(crate) reported: watch::Sender<bool>,
     /// Notified when a call has changed the node's free resources.
     pub(crate) resources_changed: Notify,
-    /// The sockets that interrupt test delays.
-    pub(crate) delays: DelaySockets,
-    pub(crate) call_output: crate::call_output::CallOutput,
+    /// The actor that keeps the sockets which interrupt test delays.
+    pub(crate) delays: ActorHandle<DelaySockets>,
+    /// The actor that buffers the output of long calls.
+    pub(crate) call_output: ActorHandle<crate::call_output::CallOutput>,
     pub(crate) replicas: ReplicaReports,
     /// Held while a health check inspects the storage.
     pub(crate) health_check_lock: Arc<tokio::sync::Mutex<()>>,
@@ -123,7 +124,7 @@ impl NodeEnv {
             feed_next: AtomicU64::new(0),
             reported: watch::Sender::new(false),
             resources_changed: Notify::new(),
-            delays: DelaySockets::default(),
+            delays: ActorHandle::default(),
             call_output: Default::default(),
             replicas: Default::default(),
             health_check_lock: Arc::default(),

@@ -129,13 +129,13 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests)
             Ok(query_repository(&env, repository, find).await)
         }
         FactQuery::CallOutput { instance } => {
-            let (lines, progress) = env.call_output.take(*instance);
+            let (lines, progress) = env.call_output.take(*instance).await;
             Ok(Fact::CallOutput { lines, progress })
         }
         FactQuery::Volumes => query_volumes(&env).await,
         FactQuery::Image { path } => query_image(&env, path).await,
         FactQuery::DelaySocket => {
-            env.delays.open(env.random_uuid()).map(|path| Fact::DelaySocket { path })
+            env.delays.open(env.random_uuid()).await.map(|path| Fact::DelaySocket { path })
         }
         FactQuery::Hooks { hook } => {
             crate::calls::list_hook_scripts(&env, hook).await.map(Fact::Hooks)

@@ -27,6 +27,8 @@ pub(crate) use transfers::{
     CrossClusterOffer, DumpAccess, DumpFile, Grant, StreamRequest, Subject, Transfers,
 };
 
+use crate::call_output::CallOutput;
+use crate::delays::DelaySockets;
 use crate::env::NodeEnv;
 
 /// Spawns the permanent actors, and connects their handles in `env`.
@@ -38,5 +40,6 @@ pub(crate) fn start(system: &System, env: &Arc<NodeEnv>) -> Result<(), SpawnErro
     env.nbd_exports.spawn(system, &node, "nbd-exports", || Supervisor)?;
     env.downloads.spawn(system, &node, "downloads", DownloadsActor::factory(Arc::clone(env)))?;
     env.metadata.spawn(system, &node, "metadata", || Supervisor)?;
-    Ok(())
+    env.delays.spawn(system, &node, "delays", DelaySockets::default)?;
+    env.call_output.spawn(system, &node, "call-output", CallOutput::default)
 }

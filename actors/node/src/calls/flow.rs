@@ -103,8 +103,10 @@ async fn execute(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let timeout = call.timeout();
     let result = stall::run_unless_stalled(timeout, handler(call).execute(env)).await;
     // Progress reports that were not fetched are out of date now.
-    let (unfetched_notes, _) =
-        call.output_instance().map(|instance| env.call_output.take(instance)).unwrap_or_default();
+    let unfetched_notes = match call.output_instance() {
+        Some(instance) => env.call_output.take(instance).await.0,
+        None => Vec::new(),
+    };
     match result {
         Ok(outcome) => Ok(into_step_result(outcome.map(|outcome| CallOutcome {
             notes: [unfetched_notes, outcome.notes].concat(),

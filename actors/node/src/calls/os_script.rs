@@ -279,9 +279,10 @@ async fn show_output(call: &InstanceRunOsScript, env: &NodeEnv, n_shown: &mut u6
         bytes.truncate(last_newline.map_or(0, |position| position + 1));
     }
     *n_shown = start + bytes.len() as u64;
-    for line in split_lines(&String::from_utf8_lossy(&bytes)) {
-        env.call_output.push_line(call.instance, &format!("{}: {line}", call.script.as_str()));
-    }
+    let script = call.script.as_str();
+    let lines = split_lines(&String::from_utf8_lossy(&bytes));
+    let lines = lines.iter().map(|line| format!("{script}: {line}")).collect();
+    env.call_output.push_lines(call.instance, lines);
 }
 
 fn describe_failure(error: &CommandError) -> String {
