@@ -72,10 +72,6 @@ pub(crate) struct NodeEnv {
     pub(crate) replicas: ReplicaReports,
     /// Held while a health check inspects the storage.
     pub(crate) health_check_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Held while a `RunOnce` is checked or started.
-    pub(crate) run_once_lock: tokio::sync::Mutex<()>,
-    /// Held while an offline node self-fences.
-    pub(crate) self_fence_lock: tokio::sync::Mutex<()>,
     /// The actor that lets other nodes and clusters copy disks, dumps and images.
     pub(crate) transfers: Transfers,
     /// The actor whose children run the operations on backup repositories.
@@ -128,8 +124,6 @@ impl NodeEnv {
             call_output: Default::default(),
             replicas: Default::default(),
             health_check_lock: Arc::default(),
-            run_once_lock: tokio::sync::Mutex::default(),
-            self_fence_lock: tokio::sync::Mutex::default(),
             transfers: Transfers::default(),
             backups: ActorHandle::default(),
             downloads: ActorHandle::default(),

@@ -71,6 +71,9 @@ pub(crate) struct NodeActor {
     /// The newest master term that this node has seen since it started.
     term: Option<MasterTerm>,
     readiness: watch::Sender<Readiness>,
+    /// Held while a `RunOnce` is checked or started.
+    run_once_lock: Arc<tokio::sync::Mutex<()>>,
+    is_self_fencing: bool,
 }
 
 impl NodeActor {
@@ -90,6 +93,8 @@ impl NodeActor {
             local_report_timer: None,
             term: None,
             readiness,
+            run_once_lock: Arc::default(),
+            is_self_fencing: false,
         }
     }
 

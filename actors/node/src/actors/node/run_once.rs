@@ -56,13 +56,16 @@ impl Handler<RunOnce> for NodeActor {
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
-        let run = async move { run_once(&env, request).await };
+        let lock = Arc::clone(&self.run_once_lock);
+        let run = async move {
+            let _guard = lock.lock().await;
+            run_once(&env, request).await
+        };
         ctx.spawn_then(run, |_, progress, _| reply.send(progress));
     }
 }
 
 async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault> {
-    let _guard = env.run_once_lock.lock().await;
     let dir = env.state_dir.join(RUNS_DIR).join(request.run.to_string());
     if let Some(spec) = request.shell
         && env.run_path_io(ERROR_CONTEXT, &dir, record_run_start).await?

@@ -24,15 +24,20 @@ impl Handler<SelfFence> for NodeActor {
         reply: Reply<Result<Vec<String>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
+        // Do not queue the request: it could run when the node is online again.
+        if std::mem::replace(&mut self.is_self_fencing, true) {
+            return reply.send(Ok(Vec::new()));
+        }
         let env = Arc::clone(&self.env);
         let refs = Arc::clone(&self.refs);
         let stopping = async move {
-            // Do not wait for the lock: a delayed request could run when the node is online again.
-            let Ok(_guard) = env.self_fence_lock.try_lock() else { return Ok(Vec::new()) };
             accept_term(&env, message.term).await?;
             stop_all(&env, &refs).await
         };
-        ctx.spawn_then(stopping, |_, stopped, _| reply.send(stopped));
+        ctx.spawn_then(stopping, |actor, stopped, _| {
+            actor.is_self_fencing = false;
+            reply.send(stopped);
+        });
     }
 }
 
