@@ -37,6 +37,7 @@ mod reports;
 mod role_changes;
 mod roles;
 mod scenario;
+mod service_actors;
 mod shutdown_timeout;
 mod sites;
 mod slow_disk;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_host::{ImagePaths, Inline, NodeResources};
+use gantry_host::{Blocking, ImagePaths, Inline, NodeResources};
 use gantry_hv::fake::{FakeGuestStore, FakeHypervisor};
 use gantry_hv::{Hypervisor, HypervisorRegistry};
 use gantry_model::config::{DiskLocation, DiskMode, DiskTemplate, GuestSpec, Replica, Volume};
@@ -66,6 +66,8 @@ pub(crate) struct Fixture {
     /// The disk of the journal, if it is not a file in `dir`.
     pub(crate) journal: Option<FaultyDisk>,
     pub(crate) boots: AtomicU64,
+    /// Runs the I/O of copies and backups.
+    pub(crate) blocking: Arc<dyn Blocking>,
 }
 
 /// One run of the agent.
@@ -91,6 +93,7 @@ impl Fixture {
             scripts: FakeScripts::default(),
             journal: None,
             boots: AtomicU64::new(1),
+            blocking: Arc::new(Inline),
         }
     }
 
@@ -170,7 +173,7 @@ impl Fixture {
             machine: Arc::new(FixedMachine(machine)),
             programs: Arc::new(self.management.clone()),
             can_download: false,
-            content: Content::new(Arc::new(Inline), ImagePaths::allow_all()),
+            content: Content::new(Arc::clone(&self.blocking), ImagePaths::allow_all()),
             crash_points,
             scripts: Arc::new(self.scripts.clone()),
             journal: journal.unwrap_or(config.journal),

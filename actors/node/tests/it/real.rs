@@ -22,7 +22,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// One run of the agent.
 pub(crate) struct Agent {
     platform: Platform,
-    system: System,
+    pub(crate) system: System,
     node_agent: NodeAgent,
 }
 
