@@ -26,9 +26,11 @@ pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, BlockingLost> {
     let work = crate::stall::inherit_watchdog(work);
+    let guard = crate::WorkGuard::for_current_task();
     let (sender, mut receiver) = oneshot::channel();
     blocking
         .run(Box::new(move || {
+            let _guard = guard;
             // Sending fails if the caller has stopped waiting, which is fine.
             let _unwanted = sender.send(work());
         }))

@@ -7,7 +7,8 @@
 //!   and its guests use ([`Meter`], [`Counters`]).
 //! - Crash-safe files ([`fs::durable`]), sparse files ([`fs::sparse`]), the node administrator's
 //!   allowlists ([`PathList`]), and attached disks ([`Device`]).
-//! - Running blocking work ([`Blocking`]), and timing out work that makes no progress ([`stall`]).
+//! - Running blocking work ([`Blocking`]), tracking it ([`OutstandingWork`]), and timing out work
+//!   that makes no progress ([`stall`]).
 //! - Persistent state ([`RecordStore`]) and fault injection ([`Injector`]) for the fake backends.
 //!
 //! Hypervisors, storage backends and the node's actors use this crate. It knows nothing about
@@ -22,6 +23,7 @@ pub mod fs;
 mod meter;
 pub mod nbd;
 pub mod net;
+mod outstanding;
 pub mod process;
 mod records;
 mod resources;
@@ -36,6 +38,7 @@ pub use fs::path_list::{PathList, format_paths};
 pub use meter::{Counters, Meter};
 pub use net::capability::{TapError, check_tap_support};
 pub use net::floating_ip::{AddressError, FloatingIp};
+pub use outstanding::{OutstandingWork, WorkGuard};
 pub use process::cgroup::Cgroup;
 pub use process::command::{
     Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, TIMEOUT_DEFAULT, tail,

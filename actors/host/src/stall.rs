@@ -27,6 +27,14 @@ struct Watchdog {
     is_abandoned: AtomicBool,
     /// The work and its threads share the watchdog, so the last of them releases this lock.
     _lock: Option<OwnedMutexGuard<()>>,
+    /// The watchdog of the enclosing [`run_unless_stalled`].
+    outer: Option<Arc<Watchdog>>,
+}
+
+impl Watchdog {
+    fn self_and_outer(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |watch| watch.outer.as_deref())
+    }
 }
 
 /// Abandons the work of a watchdog, unless the watchdog has been taken out.
@@ -52,7 +60,8 @@ tokio::task_local! {
     static WATCHDOG: Arc<Watchdog>;
 }
 
-/// Runs `work` for as long as it reports progress at least once per `limit`.
+/// Runs `work` for as long as it reports progress at least once per `limit`. Calls may be nested;
+/// progress then counts for all of them.
 ///
 /// # Errors
 /// [`Stalled`] otherwise. The future is then dropped, and its threads fail at their next write.
@@ -61,7 +70,8 @@ pub async fn run_unless_stalled<T>(
     limit: Duration,
     work: impl Future<Output = T>,
 ) -> Result<T, Stalled> {
-    let watch = Arc::<Watchdog>::default();
+    let outer = WATCHDOG.try_with(Arc::clone).ok();
+    let watch = Arc::new(Watchdog { outer, ..Watchdog::default() });
     let mut work = std::pin::pin!(run_watched(Arc::clone(&watch), work));
     let mut n_idle = 0;
     while n_idle < CHECKS_PER_TIMEOUT {
@@ -76,12 +86,17 @@ pub async fn run_unless_stalled<T>(
 
 /// Reports progress. Does nothing if the work is not watched.
 pub fn report_progress() {
-    let _unwatched = WATCHDOG.try_with(|watch| watch.has_progressed.store(true, Ordering::Relaxed));
+    let _unwatched = WATCHDOG.try_with(|innermost| {
+        for watch in innermost.self_and_outer() {
+            watch.has_progressed.store(true, Ordering::Relaxed);
+        }
+    });
 }
 
 /// Whether the work was abandoned. Its threads must then stop, because the job is rolling back.
 pub(crate) fn is_abandoned() -> bool {
-    WATCHDOG.try_with(|watch| watch.is_abandoned.load(Ordering::Relaxed)).unwrap_or(false)
+    let is_abandoned = |watch: &Watchdog| watch.is_abandoned.load(Ordering::Relaxed);
+    WATCHDOG.try_with(|innermost| innermost.self_and_outer().any(is_abandoned)).unwrap_or(false)
 }
 
 /// Wraps `work` so that it reports to the current watchdog from another thread.
@@ -111,6 +126,17 @@ mod tests {
         };
         assert_eq!(run_unless_stalled(LIMIT, work).await, Err(Stalled));
         assert!((LIMIT * 51..LIMIT * 52).contains(&start.elapsed()), "{:?}", start.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_counts_for_an_outer_watchdog_too() {
+        let work = async {
+            for _ in 0..10 {
+                sleep(LIMIT / 2).await;
+                report_progress();
+            }
+        };
+        assert_eq!(run_unless_stalled(LIMIT, run_unless_stalled(LIMIT, work)).await, Ok(Ok(())));
     }
 
     #[tokio::test(start_paused = true)]

@@ -34,6 +34,7 @@ impl WorkLock {
             has_progressed: progress.0,
             is_abandoned: AtomicBool::new(false),
             _lock: Some(guard),
+            outer: None,
         };
         run_watched(Arc::new(watch), work).await
     }
