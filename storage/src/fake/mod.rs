@@ -7,9 +7,11 @@
 //! but only their names are recorded.
 
 mod mirror;
+mod outage;
 mod storage;
 mod store;
 
 pub use mirror::{FakeLink, FakeReplica};
+pub use outage::FakeOutage;
 pub use storage::FakeStorage;
 pub use store::{FakeDisk, FakeStore, FakeStoreEffect};

@@ -19,7 +19,8 @@ use crate::contract::{
 };
 use crate::error::{StorageError, check_range};
 use crate::fake::mirror::FakeReplica;
-use crate::fake::store::{FakeDisk, FakeStore, FakeStoreEffect, Transaction};
+use crate::fake::outage::Access;
+use crate::fake::store::{FakeDisk, FakeStore, FakeStoreEffect, Transaction, sanitize_node_name};
 use crate::image::{ImageFile, ImageFormat};
 
 /// One node's backend in a [`FakeStore`], for either plain or mirrored disks.
@@ -34,10 +35,9 @@ impl FakeStorage {
     /// Creates a backend for plain disks. `node` can be any name that is unique in the store.
     #[must_use]
     pub fn new(store: &FakeStore, node: &str) -> Self {
-        let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
         Self {
             store: store.clone(),
-            node: node.chars().map(sanitize).collect(),
+            node: sanitize_node_name(node),
             mirrored: false,
             arbiter: ArbiterSlot::default(),
         }
@@ -47,6 +47,15 @@ impl FakeStorage {
     #[must_use]
     pub fn mirrored(store: &FakeStore, node: &str) -> Self {
         Self { mirrored: true, ..Self::new(store, node) }
+    }
+
+    /// Runs `work` on the store, once an outage of this backend no longer keeps it from answering.
+    async fn transact<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Transaction<'_, '_>) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, StorageError> {
+        self.store.outages().wait_until_usable(&self.node, self.template(), Access::Query).await;
+        self.store.transact(work).await
     }
 
     fn check(&self, disk: &Volume) -> Result<(), StorageError> {
@@ -69,7 +78,7 @@ impl FakeStorage {
         self.check(disk)?;
         let node = self.node.clone();
         let uuid = disk.uuid;
-        let found = self.store.transact(move |view| view.disk(&node, uuid)).await?;
+        let found = self.transact(move |view| view.disk(&node, uuid)).await?;
         Ok(found.filter(|found| found.is_complete))
     }
 
@@ -110,12 +119,14 @@ impl FakeStorage {
         disk: DiskUuid,
         action: impl FnOnce(&mut Transaction<'_, '_>, &str) -> std::io::Result<()> + Send + 'static,
     ) -> Result<(), StorageError> {
+        self.store.outages().wait_until_usable(&self.node, self.template(), Access::Change).await;
         if self.store.injector().before_effect(effect).await {
             return Err(StorageError::Injected { attempt: effect_name(effect), disk });
         }
         let node = self.node.clone();
-        self.store.transact(move |view| action(view, &node)).await?;
+        self.transact(move |view| action(view, &node)).await?;
         self.store.injector().after_effect(effect).await;
+        gantry_host::stall::report_progress();
         Ok(())
     }
 
@@ -168,18 +179,17 @@ impl FakeStorage {
 
     async fn free_space(&self) -> Result<MiB, StorageError> {
         let node = self.node.clone();
-        let used = self.store.transact(move |view| view.used_space(&node)).await?;
+        let used = self.transact(move |view| view.used_space(&node)).await?;
         Ok(MiB(self.store.capacity().0.saturating_sub(used.0)))
     }
 
     async fn remove_incomplete(&self, disk: DiskUuid) -> Result<(), StorageError> {
         let node = self.node.clone();
-        self.store
-            .transact(move |view| match view.disk(&node, disk)? {
-                Some(record) if !record.is_complete => view.remove(&node, disk),
-                _ => Ok(()),
-            })
-            .await
+        self.transact(move |view| match view.disk(&node, disk)? {
+            Some(record) if !record.is_complete => view.remove(&node, disk),
+            _ => Ok(()),
+        })
+        .await
     }
 
     async fn remove_disk(&self, disk: &Volume) -> Result<(), StorageError> {
@@ -229,7 +239,6 @@ impl FakeStorage {
         let node = self.node.clone();
         let uuid = disk.uuid;
         let replica = self
-            .store
             .transact(move |view| {
                 view.sync_replicas(uuid)?;
                 Ok(view.disk(&node, uuid)?.and_then(|record| record.replica))
@@ -301,7 +310,7 @@ impl FakeStorage {
         let inspect = move |view: &mut Transaction<'_, '_>| {
             Ok((view.is_usable(&node, uuid)?, view.is_still_shared(&node, uuid)?))
         };
-        let (usable, shared) = self.store.transact(inspect).await?;
+        let (usable, shared) = self.transact(inspect).await?;
         if role == MirrorRole::Primary && shared {
             return Err(StorageError::StillShared { disk: uuid });
         }
@@ -314,7 +323,7 @@ impl FakeStorage {
         let needs_permission = role != MirrorRole::Secondary && !force;
         if needs_permission {
             let node = self.node.clone();
-            self.store.transact(move |view| view.connect(&node, uuid)).await?;
+            self.transact(move |view| view.connect(&node, uuid)).await?;
             self.arbiter.request_use(uuid).await?;
         }
         self.apply(effect, uuid, move |view, node| view.set_role(node, uuid, role, force)).await?;
@@ -390,12 +399,12 @@ impl Mirror for FakeStorage {
 
     fn observe(&self) -> BoxFuture<'_, Result<Vec<ObservedReplica>, StorageError>> {
         let node = self.node.clone();
-        Box::pin(self.store.transact(move |view| view.observe(&node)))
+        Box::pin(self.transact(move |view| view.observe(&node)))
     }
 
     fn set_fencing(&self, disk: DiskUuid, is_on: bool) -> BoxFuture<'_, Result<(), StorageError>> {
         let node = self.node.clone();
-        Box::pin(self.store.transact(move |view| {
+        Box::pin(self.transact(move |view| {
             view.change_replica(&node, disk, |replica| {
                 replica.is_fenced = is_on;
                 // The replica will notice the failed link under the new policy.
@@ -406,7 +415,7 @@ impl Mirror for FakeStorage {
 
     fn resume(&self, suspension: Suspension) -> BoxFuture<'_, Result<(), StorageError>> {
         let node = self.node.clone();
-        Box::pin(self.store.transact(move |view| {
+        Box::pin(self.transact(move |view| {
             view.change_replica(&node, suspension.disk, |replica| {
                 replica.is_suspended &= replica.n_disconnects != suspension.id;
             })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use gantry_host::{Blocking, Injector, Inline, RecordStore, Records, run_blocking};
-use gantry_model::config::Replica;
+use gantry_model::config::{DiskTemplate, Replica};
 use gantry_model::ids::DiskUuid;
 use gantry_model::units::MiB;
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::mirror::{FakeLink, FakeReplica};
+use super::outage::{FakeOutage, Outages};
 use crate::error::StorageError;
 
 /// The default capacity of a fake node. It is enough for any test that does not want to run out.
@@ -69,6 +70,7 @@ struct Inner {
     injector: Injector<FakeStoreEffect>,
     capacity: Mutex<MiB>,
     syncs_paused: AtomicBool,
+    outages: Outages,
 }
 
 /// The store of all fake disks. Clones share the same state.
@@ -101,7 +103,9 @@ impl FakeStore {
         let injector = Injector::default();
         let capacity = Mutex::new(CAPACITY_DEFAULT);
         let syncs_paused = AtomicBool::new(false);
-        Self { inner: Arc::new(Inner { store, blocking, injector, capacity, syncs_paused }) }
+        let outages = Outages::default();
+        let inner = Inner { store, blocking, injector, capacity, syncs_paused, outages };
+        Self { inner: Arc::new(inner) }
     }
 
     /// The fault injector for operations on this store.
@@ -118,6 +122,16 @@ impl FakeStore {
     /// Pauses or resumes all resyncs. Affects only this process.
     pub fn set_syncs_paused(&self, paused: bool) {
         self.inner.syncs_paused.store(paused, Ordering::Release);
+    }
+
+    /// Begins an outage of the backend for `template` on `node`, or ends it with `None`. Operations
+    /// that were hanging then continue. Affects only this process.
+    pub fn set_outage(&self, node: &str, template: DiskTemplate, outage: Option<FakeOutage>) {
+        self.inner.outages.set(sanitize_node_name(node), template, outage);
+    }
+
+    pub(super) fn outages(&self) -> &Outages {
+        &self.inner.outages
     }
 
     /// Sets the state of the link between the replicas of a disk.
@@ -361,6 +375,11 @@ impl Transaction<'_, '_> {
         }
         self.records.remove(&record_name(node, disk))
     }
+}
+
+/// Replaces the characters that cannot be part of a record's name.
+pub(super) fn sanitize_node_name(node: &str) -> String {
+    node.chars().map(|c| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' }).collect()
 }
 
 fn record_name(node: &str, disk: DiskUuid) -> String {
