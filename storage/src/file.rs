@@ -47,6 +47,8 @@ pub struct FileStorage {
     directory: Directory,
     blocking: Arc<dyn Blocking>,
     marker: Option<SharedMarker>,
+    /// The directory of the node's other file backend.
+    foreign_directory: Option<PathBuf>,
 }
 
 impl FileStorage {
@@ -66,7 +68,7 @@ impl FileStorage {
             });
         }
         let directory = Directory { path, template: DiskTemplate::File, allowed: None };
-        Ok(Self { directory, blocking, marker: None })
+        Ok(Self { directory, blocking, marker: None, foreign_directory: None })
     }
 
     /// Stores disks in a directory that every node mounts at this path. The backend does not
@@ -97,6 +99,13 @@ impl FileStorage {
         Self { marker: Some(mark), ..self }
     }
 
+    /// Does not look at `directory` when it lists pools, even if the allowed paths include it. It
+    /// belongs to another backend, and this one must keep answering while that directory hangs.
+    #[must_use]
+    pub fn with_foreign_directory(self, directory: impl Into<PathBuf>) -> Self {
+        Self { foreign_directory: Some(directory.into()), ..self }
+    }
+
     /// The default directory for disks.
     #[must_use]
     pub fn directory(&self) -> &Path {
@@ -121,9 +130,12 @@ impl FileStorage {
         .map_err(|source| StorageError::NoThread { attempt, source })?
     }
 
-    /// The file that a rename starts from.
-    fn rename_source(&self, rename: &DiskRename) -> Result<DiskFile, StorageError> {
-        self.directory.disk_file(&Volume { location: rename.from.clone(), ..rename.disk.clone() })
+    /// The file that a rename starts from. Validating its path blocks on the file system.
+    async fn find_rename_source(&self, rename: &DiskRename) -> Result<DiskFile, StorageError> {
+        let directory = self.directory.clone();
+        let source = Volume { location: rename.from.clone(), ..rename.disk.clone() };
+        let found = run_blocking(&*self.blocking, move || directory.disk_file(&source)).await;
+        found.map_err(|source| StorageError::NoThread { attempt: "rename a disk", source })?
     }
 
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
@@ -136,7 +148,7 @@ impl FileStorage {
                     .map_or(Recovery::NotStarted, |created| Recovery::Done(created.into_outcome())))
             }
             DiskIntent::Rename(rename) => {
-                let source = self.rename_source(rename)?;
+                let source = self.find_rename_source(rename).await?;
                 let is_renamed = move |file: &DiskFile| file.is_renamed(&source);
                 self.with_file("recover", &rename.disk, is_renamed).await.map(to_recovery)
             }
@@ -181,8 +193,10 @@ impl Storage for FileStorage {
         Box::pin(async {
             let directory = self.directory.clone();
             let marker = self.marker.clone();
+            let foreign_directory = self.foreign_directory.clone();
             let measure = move || {
                 let others = directory.other_directories()?.into_iter();
+                let others = others.filter(|other| Some(other) != foreign_directory.as_ref());
                 let others =
                     others.filter(|other| SharedMarker::exists_in(other) == marker.is_some());
                 let candidates = std::iter::once(directory.path).chain(others);
@@ -316,7 +330,7 @@ impl Grow for FileStorage {
 impl Rename for FileStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            let source = self.rename_source(rename)?;
+            let source = self.find_rename_source(rename).await?;
             self.with_file("rename a disk", &rename.disk, move |file| file.rename(&source)).await
         })
     }

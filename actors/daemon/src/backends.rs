@@ -72,7 +72,8 @@ pub fn build_storage_registry(
     let allowed = AllowedPaths::new(state_dir.storage_paths_file());
     let files = FileStorage::new(&file.file_storage_dir, Arc::new(Pool))
         .map_err(DaemonError::context("use the file storage directory"))?
-        .with_allowed_paths(allowed.clone());
+        .with_allowed_paths(allowed.clone())
+        .with_foreign_directory(&file.shared_file_storage_dir);
     let store = FakeStore::in_directory(&state_dir.fake_dir().join("disks"), Arc::new(Pool))
         .map_err(DaemonError::context("open the store of the fake storage"))?;
     let fake = FakeStorage::new(&store, file.name.as_str());
@@ -81,7 +82,9 @@ pub fn build_storage_registry(
     if !file.shared_file_storage_dir.is_empty() {
         let shared = FileStorage::shared(&file.shared_file_storage_dir, Arc::new(Pool))
             .map_err(DaemonError::context("use the shared file storage directory"))?;
-        let shared = shared.with_marker(SharedMarker::new(file.cluster));
+        let shared = shared
+            .with_marker(SharedMarker::new(file.cluster))
+            .with_foreign_directory(&file.file_storage_dir);
         registry = registry.with(Arc::new(shared.with_allowed_paths(allowed)));
     }
     // LVM works for root only.

@@ -338,3 +338,18 @@ async fn a_disk_does_not_count_as_removed_where_its_directory_is_not_mounted() {
     marker.write(dir.path()).expect("marked");
     storage.remove(&disk).await.expect("is gone");
 }
+
+#[tokio::test]
+async fn the_directory_of_another_backend_is_not_listed_as_a_pool() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let [own, other, foreign] = ["own", "other", "foreign"].map(|name| dir.path().join(name));
+    let list = dir.path().join("list");
+    std::fs::write(&list, format!("{}\n{}\n", other.display(), foreign.display())).expect("writes");
+    let storage = FileStorage::new(&own, Arc::new(Inline))
+        .expect("absolute")
+        .with_allowed_paths(AllowedPaths::new(list))
+        .with_foreign_directory(foreign);
+    let pools = storage.list_pools().await.expect("measured");
+    let names: Vec<PathBuf> = pools.into_iter().map(|(name, _)| name.into()).collect();
+    assert_eq!(names, [own, other]);
+}
