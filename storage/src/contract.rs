@@ -22,6 +22,7 @@ pub(crate) mod user_snapshots;
 pub(crate) mod volume_groups;
 
 use std::path::Path;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
@@ -44,6 +45,10 @@ use crate::contract::user_snapshots::UserSnapshots;
 use crate::contract::volume_groups::VolumeGroups;
 use crate::error::StorageError;
 use crate::image::ImageFormat;
+
+/// The default of [`Storage::response_timeout`]. A shorter time would fail jobs while LVM runs on
+/// saturated disks; with a longer one, jobs on a hung backend would hold their locks for longer.
+const RESPONSE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
 
 /// The capacity of a storage pool on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -186,6 +191,12 @@ pub trait Storage: Send + Sync + 'static {
 
     /// The optional features that this backend supports.
     fn capabilities(&self) -> Capabilities<'_>;
+
+    /// How long the node waits while the backend looks up, creates, attaches or detaches a disk
+    /// without reporting progress. The operation then keeps running, and its job fails.
+    fn response_timeout(&self) -> Duration {
+        RESPONSE_TIMEOUT_DEFAULT
+    }
 
     /// Lists all pools and their capacity, for the node's reports. The values may be a few minutes
     /// old.

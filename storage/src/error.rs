@@ -267,6 +267,23 @@ pub enum StorageError {
         #[source]
         source: gantry_host::BlockingLost,
     },
+    /// The backend hangs, so the node has stopped waiting for the operation, or has not started it.
+    #[error("storage {template} does not answer: {reason}")]
+    Unresponsive {
+        template: DiskTemplate,
+        /// What is stuck, and for how long.
+        reason: String,
+        /// Whether the disk may still change when the backend recovers.
+        may_still_act: bool,
+    },
+    /// The backend has a bug.
+    #[error("storage {template} has panicked: {message}")]
+    Panicked {
+        template: DiskTemplate,
+        message: String,
+        /// Whether the operation may have changed something before the panic.
+        may_have_acted: bool,
+    },
     /// A test injected a fault into the fake backend.
     #[error("injected fault: {attempt} of disk {disk}")]
     Injected {
@@ -318,6 +335,9 @@ impl StorageError {
             | Self::UnsupportedImage { .. }
             | Self::BadImage { .. } => FaultCode::WrongInput,
             Self::NotMounted { .. } | Self::ForeignCluster { .. } => FaultCode::EnvironmentError,
+            Self::Unresponsive { may_still_act: true, .. }
+            | Self::Panicked { may_have_acted: true, .. } => FaultCode::OutcomeUnknown,
+            Self::Panicked { .. } => FaultCode::InternalError,
             Self::NoSpace { .. } | Self::NoSpindles { .. } => FaultCode::InsufficientResources,
             Self::Conflict { .. } | Self::GroupExists { .. } => FaultCode::AlreadyExists,
             Self::NotFound { .. }
@@ -342,6 +362,7 @@ impl StorageError {
             | Self::DrbdUnusable { .. }
             | Self::Io { .. }
             | Self::NoThread { .. }
+            | Self::Unresponsive { .. }
             | Self::Injected { .. } => FaultCode::EnvironmentError,
         }
     }

@@ -428,6 +428,10 @@ impl Storage for ExtStorage {
         }
     }
 
+    fn response_timeout(&self) -> Duration {
+        SCRIPT_TIMEOUT
+    }
+
     fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
@@ -59,6 +60,12 @@ impl Storage for ProviderRouter {
             providers: Some(self),
             ..Capabilities::default()
         }
+    }
+
+    /// One timeout applies to all disks, so it is that of the slowest provider.
+    fn response_timeout(&self) -> Duration {
+        let timeouts = self.registered.values().map(|provider| provider.response_timeout());
+        timeouts.fold(self.scripts.response_timeout(), Duration::max)
     }
 
     /// No provider is asked: its space belongs to no single node, and one that hangs must not

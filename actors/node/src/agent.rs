@@ -116,10 +116,10 @@ impl NodeAgent {
         let hypervisor_actors = HypervisorActors::spawn(system, &config.hypervisors, &refs);
         let hypervisor_actors = hypervisor_actors.map_err(StartError::Spawn)?;
         let env = NodeEnv::new(system, config, Arc::new(journal), hypervisor_actors);
-        crate::storage::replicas::set_arbiters(&env);
         crate::storage::disk_links::remove_stale_links(&env).await;
         let (readiness, ready) = watch::channel(Readiness::Adopting);
         let path = node_path(env.node);
+        env.storage_actors.spawn(system, &env, &refs).map_err(StartError::Spawn)?;
         let actor_env = Arc::clone(&env);
         let actor_refs = Arc::clone(&refs);
         let make = move || {

@@ -18,6 +18,7 @@ use gantry_runtime::{BlockingClass, BlockingError, Platform, System};
 use gantry_storage::{Content, StorageRegistry};
 use tokio::sync::{Notify, watch};
 
+use crate::actors::StorageActors;
 use crate::actors::hypervisor::HypervisorActors;
 use crate::actors::services::{ActorHandle, BackupsActor, DownloadsActor, Supervisor, Transfers};
 use crate::config::{Membership, NodeConfig};
@@ -27,7 +28,6 @@ use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
-use crate::tables::replicas::ReplicaReports;
 use crate::tasks::TaskSpawner;
 
 /// How long a node call waits for a slot in the disk pool. A flush takes milliseconds and is shared
@@ -49,7 +49,9 @@ pub(crate) struct NodeEnv {
     pub(crate) hypervisors: HypervisorRegistry,
     /// The actors of these hypervisors, for everything else.
     pub(crate) hypervisor_actors: HypervisorActors,
+    /// The backends, each behind its actor.
     pub(crate) storage: StorageRegistry,
+    pub(crate) storage_actors: StorageActors,
     pub(crate) machine: Arc<dyn Machine>,
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) programs: Arc<dyn CommandRunner>,
@@ -69,9 +71,6 @@ pub(crate) struct NodeEnv {
     pub(crate) delays: ActorHandle<DelaySockets>,
     /// The actor that buffers the output of long calls.
     pub(crate) call_output: ActorHandle<crate::call_output::CallOutput>,
-    pub(crate) replicas: ReplicaReports,
-    /// Held while a health check inspects the storage.
-    pub(crate) health_check_lock: Arc<tokio::sync::Mutex<()>>,
     /// The actor that lets other nodes and clusters copy disks, dumps and images.
     pub(crate) transfers: Transfers,
     /// The actor whose children run the operations on backup repositories.
@@ -102,12 +101,14 @@ impl NodeEnv {
         let NodeConfig { name, hypervisors, storage, machine, membership, .. } = config;
         let NodeConfig { programs, scripts, state_dir, content, .. } = config;
         let NodeConfig { can_download, master_address, crash_points, .. } = config;
+        let storage_actors = StorageActors::new(&storage, &content, system.platform());
         Arc::new(Self {
             node: system.node().into(),
             name,
             hypervisors,
             hypervisor_actors,
-            storage,
+            storage: storage_actors.registry(),
+            storage_actors,
             machine,
             membership,
             programs,
@@ -122,8 +123,6 @@ impl NodeEnv {
             resources_changed: Notify::new(),
             delays: ActorHandle::default(),
             call_output: Default::default(),
-            replicas: Default::default(),
-            health_check_lock: Arc::default(),
             transfers: Transfers::default(),
             backups: ActorHandle::default(),
             downloads: ActorHandle::default(),

@@ -11,15 +11,14 @@ use std::time::Duration;
 
 use gantry_backup::OpenRepository;
 use gantry_hv::{GuestMemory, KernelView, Resources};
-use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{DiskTemplate, GuestSpec, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::ids::InstanceUuid;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::facts::{Fact, FactQuery};
-use gantry_model::rpc::report::{GuestReport, NodeInfo, PoolReport};
+use gantry_model::rpc::report::{GuestReport, NodeInfo};
 use gantry_model::units::{MiB, Timestamp};
-use gantry_storage::{ImageFile, PoolSpace};
+use gantry_storage::ImageFile;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -314,54 +313,6 @@ async fn query_free_space(
     Ok(Fact::FreeSpace { free: storage.pool_space(pool).await.map_err(to_fault)?.free })
 }
 
-/// Measures all pools. A pool that cannot be measured is left out, to keep the rest of the report.
-async fn measure_pools(env: &NodeEnv) -> Vec<PoolReport> {
-    let mut reports = Vec::new();
-    for storage in env.storage.iter() {
-        let template = storage.template();
-        match storage.list_pools().await {
-            Ok(found) => {
-                let report = |(name, PoolSpace { total, free, spindles })| PoolReport {
-                    template,
-                    name,
-                    total,
-                    free,
-                    spindles,
-                };
-                reports.extend(found.into_iter().map(report));
-            }
-            Err(error) => {
-                let error = ErrorChain(&error);
-                tracing::warn!(%template, %error, "the space for disks could not be measured");
-            }
-        }
-    }
-    reports
-}
-
-/// Returns the unhealthy disks of all storage backends.
-async fn find_unhealthy_disks(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskProblem> {
-    let mut by_disk = BTreeMap::new();
-    for storage in env.storage.iter() {
-        match storage.list_disk_problems().await {
-            Ok(found) => {
-                for (disk, trouble) in found {
-                    // LVM and DRBD both report on a replica.
-                    if by_disk.get(&disk) != Some(&DiskProblem::Failed) {
-                        by_disk.insert(disk, trouble);
-                    }
-                }
-            }
-            Err(error) => {
-                let template = storage.template();
-                let error = ErrorChain(&error);
-                tracing::warn!(%template, %error, "the health of disks could not be checked");
-            }
-        }
-    }
-    by_disk
-}
-
 /// How long a hypervisor may take to report its version while the node starts. The hypervisor runs
 /// a program to find its version, once per daemon, and the node adopts guests and accepts calls
 /// meanwhile. Fact queries wait longer.
@@ -437,14 +388,16 @@ pub(crate) async fn measure_node(
         .filter(|hypervisor| hypervisor.capabilities().live_migration.is_some());
     let kernel = KernelView { machine, guests };
     let resources = query_resources(env, &kernel).await?;
+    let storage = env.storage_actors.measure().await;
     Ok(NodeInfo {
         memory_total: resources.memory_total,
         memory_free: resources.memory_free,
         memory_huge_free: MiB::from_bytes_floor(machine.memory_huge_free_bytes),
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests,
-        pools: measure_pools(env).await,
-        disk_problems: find_unhealthy_disks(env).await,
+        pools: storage.pools,
+        disk_problems: storage.disk_problems,
+        storage_problems: storage.problems,
         cpus: resources.cpus,
         booted: Timestamp(machine.boot_time_seconds * 1_000_000),
         boot_id: Uuid::from_u128(machine.boot_id),

@@ -29,7 +29,6 @@ mod metadata;
 mod scripts;
 mod shell;
 mod storage;
-mod tables;
 mod tasks;
 mod transfer;
 mod usage;

@@ -23,6 +23,7 @@ pub(super) type CachedVolumes = (Instant, Arc<Vec<LogicalVolume>>);
 impl LvmStorage {
     /// Lists all volumes of the node, from the cache if it is recent enough.
     pub(super) async fn cached_volumes(&self) -> Result<Arc<Vec<LogicalVolume>>, StorageError> {
+        let _scanning = self.scan_lock.lock().await;
         let cached = self.volume_cache.lock().clone();
         if let Some((listed_at, volumes)) = cached {
             let has_thin = volumes.iter().any(LogicalVolume::is_thin_pool);

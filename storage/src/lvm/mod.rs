@@ -53,6 +53,9 @@ pub struct LvmStorage {
     volume_cache: Mutex<Option<health::CachedVolumes>>,
     /// Held from selecting empty physical volumes until the new volume has been created on them.
     allocation_lock: tokio::sync::Mutex<()>,
+    /// Held while a cache is filled. The backends that share this one are measured at the same
+    /// time, and one scan serves them all.
+    scan_lock: tokio::sync::Mutex<()>,
 }
 
 /// The capacity of all volume groups and the time at which it was measured.
@@ -70,6 +73,7 @@ impl LvmStorage {
             pools: Mutex::default(),
             volume_cache: Mutex::default(),
             allocation_lock: tokio::sync::Mutex::default(),
+            scan_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -270,6 +274,7 @@ impl Storage for LvmStorage {
 
     fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
         Box::pin(async {
+            let _scanning = self.scan_lock.lock().await;
             if let Some(cached) = self.cached_pools() {
                 return Ok(cached);
             }

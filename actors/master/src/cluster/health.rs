@@ -98,8 +98,10 @@ pub(super) struct PollState {
 /// A cheap fingerprint that changes with the configuration, guests, connections and disk health.
 fn change_fingerprint(state: &ClusterState, observed: &ObservedState) -> (u64, usize, usize) {
     let nodes = state.nodes.keys().filter_map(|node| observed.node(*node));
-    let troubles: Vec<_> =
-        nodes.filter(|node| node.connected).map(|node| node.info.disk_problems.len()).collect();
+    let troubles: Vec<_> = nodes
+        .filter(|node| node.connected)
+        .map(|node| node.info.disk_problems.len() + node.info.storage_problems.len())
+        .collect();
     (state.history.count, troubles.len(), troubles.iter().sum())
 }
 

@@ -14,6 +14,7 @@ use crate::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use crate::names::InstanceName;
 use crate::params::HypervisorKind;
 use crate::units::{MiB, Timestamp};
+use crate::verify::Problem;
 
 /// The measured resources of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,6 +33,9 @@ pub struct NodeInfo {
     pub pools: Vec<PoolReport>,
     /// The disks on this node that are not healthy.
     pub disk_problems: BTreeMap<DiskUuid, DiskProblem>,
+    /// The storage backends that hang or have panicked. The pools and disk problems of one that
+    /// hangs are those of its last answer.
+    pub storage_problems: Vec<Problem>,
     pub cpus: u32,
     pub booted: Timestamp,
     /// The kernel's id for the current boot; nil if unknown.

@@ -156,6 +156,10 @@ impl NodeInfo {
         for pool in &mut self.pools {
             truncate_text(&mut pool.name, DETAIL_BYTES_MAX);
         }
+        TextBudget::new().fit_list(&mut self.storage_problems, |budget, problem| {
+            budget.fit_text(&mut problem.text);
+            budget.fit_text(&mut problem.fix);
+        });
     }
 }
 

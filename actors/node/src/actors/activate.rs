@@ -29,12 +29,7 @@ pub(crate) fn activator(
     move |system, path| match parse_target(path) {
         Some(CallTarget::Instance(instance)) => activate(system, &env, &refs, instance).map(drop),
         Some(CallTarget::Disk(instance, disk_idx)) => {
-            let disk_env = Arc::clone(&env);
-            let make = move || DiskActor::new(Arc::clone(&disk_env), instance, disk_idx);
-            match system.spawn(path.clone(), spawn_options(&env), make) {
-                Ok(_) | Err(SpawnError::AlreadyLive(_)) => Ok(()),
-                Err(error) => Err(NotDelivered::Stopped(error.to_string())),
-            }
+            spawn_disk(system, &env, &refs, instance, disk_idx)
         }
         Some(CallTarget::Node) | None => Err(NotDelivered::NoSuchActor(path.to_string())),
     }
@@ -61,6 +56,39 @@ pub(crate) fn activate(
             // Another thread is spawning the actor, or the actor is stopping.
             refs.instance(instance).ok_or_else(|| NotDelivered::Stopped(error.to_string()))
         }
+        Err(error) => Err(NotDelivered::Stopped(error.to_string())),
+    }
+}
+
+/// Returns the actor of a disk, and spawns it if necessary.
+pub(super) fn activate_disk(
+    system: &System,
+    env: &Arc<NodeEnv>,
+    refs: &Arc<ActorRefs>,
+    instance: InstanceUuid,
+    disk_idx: u32,
+) -> Result<LocalRef<DiskActor>, NotDelivered> {
+    spawn_disk(system, env, refs, instance, disk_idx)?;
+    // Another thread may still be spawning the actor, or the actor may be stopping.
+    let missing = || NotDelivered::Stopped(disk_path(instance, disk_idx).to_string());
+    refs.disk(instance, disk_idx).ok_or_else(missing)
+}
+
+/// Spawns the actor of a disk, unless it is alive.
+fn spawn_disk(
+    system: &System,
+    env: &Arc<NodeEnv>,
+    refs: &Arc<ActorRefs>,
+    instance: InstanceUuid,
+    disk_idx: u32,
+) -> Result<(), NotDelivered> {
+    let make = DiskActor::factory(Arc::clone(env), Arc::clone(refs), instance, disk_idx);
+    match system.spawn(disk_path(instance, disk_idx), spawn_options(env), make) {
+        Ok(actor) => {
+            refs.add_disk(instance, disk_idx, actor);
+            Ok(())
+        }
+        Err(SpawnError::AlreadyLive(_)) => Ok(()),
         Err(error) => Err(NotDelivered::Stopped(error.to_string())),
     }
 }

@@ -1,26 +1,66 @@
 //! The disk actor, at `/instance/<uuid>/disk/<n>`.
 
-use std::sync::Arc;
+mod attachment;
 
-use gantry_model::ids::InstanceUuid;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+pub(crate) use attachment::Attachment;
+use gantry_host::OutstandingWork;
+use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::CallTarget;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
+use tokio::sync::oneshot;
 
-use crate::calls::{Answer, CallActor, CallQueue, enqueue_call};
+use super::ActorRefs;
+use crate::calls::{Answer, CallActor, CallQueue, enqueue_call, pause_calls, resume_calls};
 use crate::env::NodeEnv;
 
-/// Runs the calls that jobs send for one disk, one at a time. Its only state is the call queue. If
-/// it crashes, the running call remains an open intent, which is resolved when the call is resent.
+/// Runs the calls that jobs send for one disk, one at a time, and owns the disk's attachment or the
+/// role of its replica. It releases a disk that a hanging backend has left attached.
+///
+/// If it crashes, the running call remains an open intent, which is resolved when the call is
+/// resent. The new actor starts no call until the threads and commands of the old one have ended.
 pub(crate) struct DiskActor {
     env: Arc<NodeEnv>,
-    target: CallTarget,
+    refs: Arc<ActorRefs>,
+    instance: InstanceUuid,
+    disk_idx: u32,
     queue: CallQueue,
+    /// The work that the calls of this actor, and of those that failed before it, have started.
+    outstanding: OutstandingWork,
+    is_restarted: bool,
+    /// The volumes that are in use. A disk's snapshots and copies have the same index as the disk.
+    in_use: BTreeMap<DiskUuid, Attachment>,
+    /// Whether the actor is waiting for the actual state, and no command has changed it since.
+    is_rebuilding: bool,
+    /// A future waits for this to be dropped, which keeps the actor from being passivated.
+    keep_alive: Option<oneshot::Sender<()>>,
 }
 
 impl DiskActor {
-    pub(crate) fn new(env: Arc<NodeEnv>, instance: InstanceUuid, disk_idx: u32) -> Self {
-        Self { env, target: CallTarget::Disk(instance, disk_idx), queue: CallQueue::new(1) }
+    pub(crate) fn factory(
+        env: Arc<NodeEnv>,
+        refs: Arc<ActorRefs>,
+        instance: InstanceUuid,
+        disk_idx: u32,
+    ) -> impl Fn() -> Self + Send + 'static {
+        let outstanding = OutstandingWork::default();
+        let has_run = AtomicBool::new(false);
+        move || Self {
+            env: Arc::clone(&env),
+            refs: Arc::clone(&refs),
+            instance,
+            disk_idx,
+            queue: CallQueue::new(1),
+            outstanding: outstanding.clone(),
+            is_restarted: has_run.swap(true, Ordering::Relaxed),
+            in_use: BTreeMap::new(),
+            is_rebuilding: false,
+            keep_alive: None,
+        }
     }
 }
 
@@ -29,6 +69,29 @@ impl Actor for DiskActor {
 
     fn protocol() -> Protocol<Self> {
         Protocol::new().on::<CallNode>()
+    }
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        if !self.is_restarted {
+            return;
+        }
+        // The ref is missing if a message has interrupted the passivation.
+        self.refs.add_disk(self.instance, self.disk_idx, ctx.local());
+        let is_paused = pause_calls(self);
+        let outstanding = self.outstanding.clone();
+        ctx.spawn_then(
+            async move { outstanding.wait_until_idle().await },
+            move |actor, (), ctx| {
+                actor.rebuild_attachments(ctx);
+                if is_paused {
+                    resume_calls(actor, ctx);
+                }
+            },
+        );
+    }
+
+    fn stopping(&mut self, _: &mut Context<Self>) {
+        self.refs.remove_disk(self.instance, self.disk_idx);
     }
 }
 
@@ -42,7 +105,11 @@ impl CallActor for DiskActor {
     }
 
     fn target(&self) -> CallTarget {
-        self.target
+        CallTarget::Disk(self.instance, self.disk_idx)
+    }
+
+    fn outstanding_work(&self) -> OutstandingWork {
+        self.outstanding.clone()
     }
 
     fn on_call_ended(&mut self, _: &CallNode, _: Option<&Answer>, _: &mut Context<Self>) {}

@@ -1,5 +1,5 @@
 //! The actors of a node: `/node/<uuid>`, `/instance/<uuid>`, `/instance/<uuid>/disk/<n>`,
-//! `/node/<uuid>/hv/<kind>`,
+//! `/node/<uuid>/hv/<kind>`, `/node/<uuid>/storage/<template>`, the [`services`],
 //! `/node/<uuid>/master-ip`, and `/local`, which serves local operators when there is no master.
 //!
 //! The actors turn messages into calls, and hypervisor events into reports. Their shared state is
@@ -14,6 +14,7 @@ mod master_ip;
 mod node;
 mod refs;
 pub(crate) mod services;
+mod storage;
 
 pub(crate) use activate::{activate, activator};
 pub(crate) use instance::InstanceActor;
@@ -21,3 +22,4 @@ pub(crate) use local::LocalActor;
 pub(crate) use master_ip::MasterIpActor;
 pub(crate) use node::{NodeActor, Readiness};
 pub(crate) use refs::ActorRefs;
+pub(crate) use storage::{GuardedStorage, StorageActors, unresponsive_problem};

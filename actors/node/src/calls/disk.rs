@@ -249,7 +249,7 @@ pub(super) async fn ensure_not_in_use(
 }
 
 /// The hypervisor whose guest uses the disk, if there is one.
-pub(super) async fn find_hypervisor_using(
+pub(crate) async fn find_hypervisor_using(
     env: &NodeEnv,
     disk: &Volume,
     attempted: &str,

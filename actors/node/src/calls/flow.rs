@@ -10,11 +10,14 @@
 
 use std::time::Duration;
 
-use gantry_host::stall;
+use gantry_host::{OutstandingWork, stall};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepResult;
 use gantry_model::messages::CallNode;
-use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery, TimeoutClass};
+use gantry_model::rpc::calls::{
+    BackupAction, CallOutcome, DumpDirection, ImageAction, NodeCall, Recovery, SnapshotAction,
+    TimeoutClass,
+};
 
 use super::handler;
 use crate::env::{JournalAccessError, NodeEnv};
@@ -40,7 +43,11 @@ pub(super) enum CallEnd {
 }
 
 /// Executes a call, and journals it before and after.
-pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> CallEnd {
+pub(super) async fn perform(
+    env: &NodeEnv,
+    message: &CallNode,
+    outstanding: &OutstandingWork,
+) -> CallEnd {
     let name = message.call.wire_name();
     env.crash_points.run_hook(CrashAt::BeforeIntent, name).await;
     let begin = match begin(env, message).await {
@@ -50,9 +57,9 @@ pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> CallEnd {
     env.crash_points.run_hook(CrashAt::AfterIntent, name).await;
     let result = match begin {
         Begin::Finished(result) => return CallEnd::Answer(into_answer(result)),
-        Begin::New => execute(env, &message.call).await,
+        Begin::New => execute(env, &message.call, outstanding).await,
         // The journal has checked that this is the same call, but its copy lacks the secrets.
-        Begin::Open(_) => resume(env, &message.call).await,
+        Begin::Open(_) => resume(env, &message.call, outstanding).await,
     };
     let result = match result {
         Ok(result) => result,
@@ -99,9 +106,14 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, CallEnd> {
 }
 
 /// Executes a call that has not been started. `Err` means that the outcome is unknown.
-async fn execute(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
+async fn execute(
+    env: &NodeEnv,
+    call: &NodeCall,
+    outstanding: &OutstandingWork,
+) -> Result<StepResult, Fault> {
     let timeout = call.timeout();
-    let result = stall::run_unless_stalled(timeout, handler(call).execute(env)).await;
+    let result =
+        outstanding.track(stall::run_unless_stalled(timeout, handler(call).execute(env))).await;
     // Progress reports that were not fetched are out of date now.
     let unfetched_notes = match call.output_instance() {
         Some(instance) => env.call_output.take(instance).await.0,
@@ -112,23 +124,64 @@ async fn execute(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
             notes: [unfetched_notes, outcome.notes].concat(),
             ..outcome
         }))),
-        Err(_) => {
-            let stalled = || {
-                let text = format!("{} made no progress for {timeout:?}", call.wire_name());
-                Fault::new(FaultCode::DeadlineExceeded, text)
-            };
-            Ok(recovered_result(recover(env, call).await?)
-                .unwrap_or_else(|| StepResult::Failed(stalled())))
+        Err(_) => end_stalled(env, call, outstanding).await,
+    }
+}
+
+/// Finds the result of a call that has stalled. Its threads and commands may still be running, so
+/// the absence of its effect does not show that it has failed.
+async fn end_stalled(
+    env: &NodeEnv,
+    call: &NodeCall,
+    outstanding: &OutstandingWork,
+) -> Result<StepResult, Fault> {
+    let text = format!("{} made no progress for {:?}", call.wire_name(), call.timeout());
+    if endangers_data(call) && !outstanding.is_idle() {
+        // This has no deadline. The job must keep its locks, or another node could use the disk.
+        tracing::warn!(reason = text, "waiting for hung storage that may still change a disk");
+        outstanding.wait_until_idle().await;
+    }
+    let fault = if outstanding.is_idle() {
+        Fault::new(FaultCode::DeadlineExceeded, text)
+    } else {
+        Fault::new(FaultCode::OutcomeUnknown, format!("{text}, and may still take effect"))
+    };
+    Ok(recovered_result(recover(env, call).await?).unwrap_or(StepResult::Failed(fault)))
+}
+
+/// Whether a late effect of the call could destroy data that a later job or guest has written.
+fn endangers_data(call: &NodeCall) -> bool {
+    match call {
+        NodeCall::DiskRemove(_)
+        | NodeCall::DiskWriteImage(_)
+        | NodeCall::DiskWipe(_)
+        | NodeCall::DiskGrow(_)
+        | NodeCall::DiskRename(_)
+        | NodeCall::DiskSetRole(_)
+        | NodeCall::DiskChangeReplica(_)
+        | NodeCall::DiskFence(_)
+        | NodeCall::DiskCopy(_)
+        | NodeCall::DiskFetch(_) => true,
+        NodeCall::InstanceSnapshot(call) => matches!(call.action, SnapshotAction::Revert { .. }),
+        NodeCall::InstanceDump(call) => matches!(call.direction, DumpDirection::Import { .. }),
+        NodeCall::NodeImage(call) => matches!(call.action, ImageAction::Write { .. }),
+        NodeCall::NodeBackup(call) => {
+            matches!(call.action, BackupAction::Restore { .. } | BackupAction::Live(_))
         }
+        _ => false,
     }
 }
 
 /// Finds out how an interrupted call ended, and executes it if it had not started.
-async fn resume(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
+async fn resume(
+    env: &NodeEnv,
+    call: &NodeCall,
+    outstanding: &OutstandingWork,
+) -> Result<StepResult, Fault> {
     tracing::info!(call = call.wire_name(), "checking the outcome of an interrupted step");
     match recovered_result(recover(env, call).await?) {
         Some(result) => Ok(result),
-        None => execute(env, call).await,
+        None => execute(env, call, outstanding).await,
     }
 }
 

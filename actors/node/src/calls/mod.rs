@@ -19,6 +19,7 @@ mod queue;
 
 pub(crate) use backup::{execute_backup_call, query_repository};
 pub(crate) use deadline::with_deadline_handle;
+pub(crate) use disk::find_hypervisor_using;
 pub(crate) use disk::grow::query_disk_capacity;
 pub(crate) use disk::mirror::query_mirror_state;
 pub(crate) use disk::storage::{query_providers, query_units as storage_units, query_volumes};

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use gantry_host::OutstandingWork;
 use gantry_hv::DeadlineHandle;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepId;
@@ -91,6 +92,11 @@ pub(crate) trait CallActor: Actor {
     /// The target that calls to this actor must have.
     fn target(&self) -> CallTarget;
 
+    /// Where the threads and storage commands of the next call are counted.
+    fn outstanding_work(&self) -> OutstandingWork {
+        OutstandingWork::default()
+    }
+
     /// Called when a call starts.
     fn on_call_started(&mut self, message: &CallNode) {
         let _ = message;
@@ -178,6 +184,7 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         actor.on_call_started(&message);
         let deadline_handle = actor.deadline_handle();
         let env = Arc::clone(actor.env());
+        let outstanding = actor.outstanding_work();
         let step = message.step;
         let call = message.call.wire_name();
         // The span identifies the call in all log lines, down to those of the guest's monitor.
@@ -185,7 +192,8 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         let answer_span = span.clone();
         let work = async move {
             let guard = env.track_call();
-            let ended = with_deadline_handle(deadline_handle, perform(&env, &message)).await;
+            let performing = perform(&env, &message, &outstanding);
+            let ended = with_deadline_handle(deadline_handle, performing).await;
             (message, ended, guard)
         };
         ctx.spawn_then(work.instrument(span), move |actor, (message, ended, guard), ctx| {

@@ -8,7 +8,7 @@ use gantry_model::config::disks::{DiskTemplate, THIN_POOL};
 use gantry_model::config::{DiskLocation, Volume};
 use gantry_model::storage_units::VolumeReport;
 use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport, Problem};
-use gantry_storage::StorageError;
+use gantry_storage::{Storage as _, StorageError};
 use gantry_wire::ErrorChain;
 
 use crate::env::NodeEnv;
@@ -38,7 +38,7 @@ async fn list(
     check: &HealthCheck,
     findings: &mut HealthReport,
 ) -> Result<Vec<VolumeReport>, StorageError> {
-    let storage = env.storage.get(DiskTemplate::Plain)?;
+    let storage = env.storage_actors.for_background(DiskTemplate::Plain)?;
     let groups = storage.capabilities().groups;
     let groups = groups.ok_or(StorageError::NotRegistered(DiskTemplate::Plain))?;
     if check.exclusive_storage {

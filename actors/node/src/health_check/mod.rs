@@ -6,6 +6,7 @@ mod lvm;
 pub(crate) mod neighbors;
 mod shared_locks;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +16,11 @@ use gantry_model::config::disks::DiskTemplate;
 use gantry_model::rpc::facts::HEALTH_CHECK_TIMEOUT;
 use gantry_model::units::MiB;
 use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport, Problem};
-use gantry_storage::StorageError;
+use gantry_storage::{Storage as _, StorageError};
 use gantry_wire::ErrorChain;
 
 use crate::actors::hypervisor::ANSWER_TIMEOUT;
+use crate::actors::unresponsive_problem;
 use crate::env::NodeEnv;
 
 /// How many disks are checked at once. A lower value takes too long with Ceph, which runs a program
@@ -28,34 +30,73 @@ const DISKS_AT_ONCE: usize = 4;
 /// How long the storage checks may take. The master waits a little longer.
 const STORAGE_TIMEOUT: Duration = HEALTH_CHECK_TIMEOUT.saturating_sub(Duration::from_secs(10));
 
-/// Checks the storage, one health check at a time. A check of a hung mount never ends and blocks
-/// its thread, so it keeps the lock too. Otherwise every health check would block another thread.
-async fn check_storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
-    let task_env = Arc::clone(env);
-    let task_check = check.clone();
-    let checking = async {
-        let guard = Arc::clone(&env.health_check_lock).lock_owned().await;
-        tokio::spawn(async move {
-            let _guard = guard;
-            let mut findings = HealthReport::default();
-            check_pools(&task_env, &task_check, &mut findings).await;
-            lvm::examine(&task_env, &task_check, &mut findings).await;
-            check_non_lvm_disks(&task_env, &task_check, &mut findings).await;
-            shared_locks::examine(&task_env, &task_check, &mut findings).await;
-            findings
-        })
-        .await
+/// Checks all backends at the same time, so that one that hangs does not hide the others' findings.
+async fn check_storage(env: &NodeEnv, check: &HealthCheck) -> HealthReport {
+    let mut templates = BTreeSet::from([DiskTemplate::Plain]);
+    templates.extend(check.pools.iter().map(|(template, _)| *template));
+    templates.extend(check.disks.iter().map(|disk| disk.template()));
+    let check = Arc::new(check.clone());
+    let parts = templates.into_iter().map(|template| check_backend(env, template, &check));
+    let mut findings = HealthReport::default();
+    for part in futures_util::future::join_all(parts).await {
+        for problem in part.problems {
+            // Several templates share the volume group.
+            if !findings.problems.contains(&problem) {
+                findings.problems.push(problem);
+            }
+        }
+        findings.disks.extend(part.disks);
+        findings.unknown_volumes.extend(part.unknown_volumes);
+        findings.unknown_replicas.extend(part.unknown_replicas);
+        findings.device_sizes = findings.device_sizes.or(part.device_sizes);
+        findings.drbd_version = findings.drbd_version.take().or(part.drbd_version);
+        findings.lock_test = findings.lock_test.take().or(part.lock_test);
+    }
+    findings
+}
+
+/// Lets the backend's actor check it, and reports a backend that does not answer.
+async fn check_backend(
+    env: &NodeEnv,
+    template: DiskTemplate,
+    check: &Arc<HealthCheck>,
+) -> HealthReport {
+    let Ok(storage) = env.storage_actors.get(template) else {
+        // This only reports the pools and disks that need the missing backend.
+        return examine_backend(env, template, check).await;
     };
-    if let Ok(Ok(findings)) = tokio::time::timeout(STORAGE_TIMEOUT, checking).await {
+    let answer = storage.actor().check_health(Arc::clone(check));
+    if let Ok(Ok(findings)) = tokio::time::timeout(STORAGE_TIMEOUT, answer).await {
         return findings;
     }
-    let text = format!("its storage does not answer within {} s", STORAGE_TIMEOUT.as_secs());
-    let unknown = |disk: &Volume| (disk.uuid, DiskDefect::Unknown("no answer in time".to_owned()));
-    HealthReport {
-        problems: vec![Problem::new(Code::NodeSetup, text, "try `df` and `lvs` there".to_owned())],
-        disks: check.disks.iter().map(unknown).collect(),
-        ..HealthReport::default()
+    let problem = unresponsive_problem(template, "its pools and disks could not be checked");
+    let disks = check.disks.iter().filter(|disk| examining_backend(disk) == template);
+    let disks = disks.map(|disk| (disk.uuid, DiskDefect::Unknown(problem.text.clone()))).collect();
+    HealthReport { problems: vec![problem], disks, ..HealthReport::default() }
+}
+
+/// The backend that looks for this disk. One listing of LVM serves all templates that use it.
+fn examining_backend(disk: &Volume) -> DiskTemplate {
+    if disk.template().is_on_lvm() { DiskTemplate::Plain } else { disk.template() }
+}
+
+/// Checks the pools and disks of one backend. On hung storage this never ends.
+pub(crate) async fn examine_backend(
+    env: &NodeEnv,
+    template: DiskTemplate,
+    check: &HealthCheck,
+) -> HealthReport {
+    let mut findings = HealthReport::default();
+    check_pools(env, template, check, &mut findings).await;
+    if template == DiskTemplate::Plain {
+        lvm::examine(env, check, &mut findings).await;
+    } else {
+        check_non_lvm_disks(env, template, check, &mut findings).await;
     }
+    if template == DiskTemplate::SharedFile {
+        shared_locks::examine(env, check, &mut findings).await;
+    }
+    findings
 }
 
 pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
@@ -129,9 +170,14 @@ async fn check_hypervisors(env: &NodeEnv, check: &HealthCheck, problems: &mut Ve
     }
 }
 
-async fn check_pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
-    for (template, pool) in &check.pools {
-        let examined = match env.storage.get(*template) {
+async fn check_pools(
+    env: &NodeEnv,
+    backend: DiskTemplate,
+    check: &HealthCheck,
+    findings: &mut HealthReport,
+) {
+    for (template, pool) in check.pools.iter().filter(|(template, _)| *template == backend) {
+        let examined = match env.storage_actors.for_background(*template) {
             Ok(storage) => storage.check_health(check, pool, findings).await,
             Err(error) => Err(error),
         };
@@ -164,21 +210,22 @@ async fn check_pools(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthRe
             ),
         };
         let text = format!("{pool} cannot hold disks: {}", ErrorChain(&error));
-        let problem = Problem::new(code, text, fix);
-        // Several templates share the volume group.
-        if !findings.problems.contains(&problem) {
-            findings.problems.push(problem);
-        }
+        findings.problems.push(Problem::new(code, text, fix));
     }
 }
 
-async fn check_non_lvm_disks(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
+async fn check_non_lvm_disks(
+    env: &NodeEnv,
+    backend: DiskTemplate,
+    check: &HealthCheck,
+    findings: &mut HealthReport,
+) {
     let mut lookups = Vec::new();
     // If the shared directory is not mounted, its disks must not count as lost, because the advice
     // for lost disks is to replace them with empty ones.
     let is_unmounted = |problem: &Problem| problem.code == Code::NodeSharedFileStoragePathUnusable;
     let is_unmounted = findings.problems.iter().any(is_unmounted);
-    for disk in check.disks.iter().filter(|disk| !disk.template().is_on_lvm()) {
+    for disk in check.disks.iter().filter(|disk| examining_backend(disk) == backend) {
         lookups.push(async move { (disk, query_disk_size(env, disk).await) }.boxed());
     }
     let mut lookups = futures_util::stream::iter(lookups).buffered(DISKS_AT_ONCE);
@@ -195,7 +242,7 @@ async fn check_non_lvm_disks(env: &NodeEnv, check: &HealthCheck, findings: &mut 
 }
 
 async fn query_disk_size(env: &NodeEnv, disk: &Volume) -> Result<Option<MiB>, StorageError> {
-    let found = env.storage.get(disk.template())?.find(disk).await?;
+    let found = env.storage_actors.for_background(disk.template())?.find(disk).await?;
     Ok(found.map(|found| MiB(found.size_bytes >> 20)))
 }
 

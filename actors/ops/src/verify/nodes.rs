@@ -23,9 +23,18 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     for node in scope.nodes.iter().filter(|node| !node.offline) {
         check_connection(scope, node, findings);
         check_guests(scope, node, findings);
+        let observed = evidence.observed.node(node.uuid).filter(|observed| observed.connected);
+        let storage_problems =
+            observed.map_or(&[][..], |observed| &observed.info.storage_problems[..]);
+        for problem in storage_problems {
+            findings.add(node.name.as_str(), problem.clone());
+        }
         let Some((record, examination)) = evidence.health_report(node) else { continue };
         for problem in &examination.problems {
-            findings.add(node.name.as_str(), problem.clone());
+            // A backend that hangs also fails its health check.
+            if storage_problems.iter().all(|reported| reported.text != problem.text) {
+                findings.add(node.name.as_str(), problem.clone());
+            }
         }
         check_host(scope, node, record, examination, findings);
         check_orphans(scope, node, examination, findings);

@@ -9,7 +9,7 @@ use gantry_model::ids::{DiskUuid, GroupUuid};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::facts::Fact;
 use gantry_model::units::{MiB, Timestamp};
-use gantry_model::verify::HealthReport;
+use gantry_model::verify::{Code, HealthReport, Problem};
 use serde_json::{Value, json};
 
 use crate::fixture::{FakeNodes, Fixture, NOW, all_steps, node_id};
@@ -65,6 +65,23 @@ fn set_disk_problem(fixture: &mut Fixture, trouble: DiskProblem) {
     let mut info = fixture.info.clone();
     info.disk_problems.insert(fixture.instance().disks[0].uuid, trouble);
     fixture.info_overrides.insert(node_id(2), info);
+}
+
+#[test]
+fn a_backend_that_hangs_is_reported_once() {
+    let text = "storage rbd does not answer";
+    let problem = |fix: &str| Problem::new(Code::NodeSetup, text.to_owned(), fix.to_owned());
+    for has_failed_its_check in [false, true] {
+        let findings = findings_after(|fixture| {
+            let mut info = fixture.info.clone();
+            info.storage_problems.push(problem("a lookup hangs"));
+            fixture.info_overrides.insert(node_id(2), info);
+            if has_failed_its_check {
+                edit_health_report(fixture, 2, |report| report.problems.push(problem("no check")));
+            }
+        });
+        assert_eq!(findings, ["ERROR ENODESETUP node2"]);
+    }
 }
 
 // covers: S166 O6

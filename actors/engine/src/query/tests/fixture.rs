@@ -33,6 +33,7 @@ pub(super) fn info(memory_free: u64) -> NodeInfo {
         memory_node: MiB(512),
         memory_guests: BTreeMap::new(),
         disk_problems: BTreeMap::new(),
+        storage_problems: Vec::new(),
         pools: vec![PoolReport {
             spindles: Default::default(),
             template: DiskTemplate::Fake,

@@ -46,7 +46,7 @@ pub use os::{InstanceRunHelper, InstanceRunOsScript};
 use serde::{Deserialize, Serialize};
 pub use storage::{NodeReportReplicas, StorageModify, StorageRepair};
 
-use crate::config::{CaptureMode, Volume};
+use crate::config::{CaptureMode, DiskTemplate, Volume};
 use crate::errors::Fault;
 use crate::hooks::HookFailure;
 use crate::ids::{InstanceUuid, NodeUuid};
@@ -299,6 +299,12 @@ pub fn instance_path(instance: InstanceUuid) -> ActorPath {
 #[must_use]
 pub fn disk_path(instance: InstanceUuid, disk_idx: u32) -> ActorPath {
     path(&format!("/instance/{instance}/disk/{disk_idx}"))
+}
+
+/// Path of the actor of a node's storage backend.
+#[must_use]
+pub fn storage_path(node: NodeUuid, template: DiskTemplate) -> ActorPath {
+    path(&format!("/node/{node}/storage/{template}"))
 }
 
 pub(crate) fn path(text: &str) -> ActorPath {

@@ -41,7 +41,7 @@ impl NodeActor {
         self.follow_peers(ctx.system().watch_nodes(), ctx);
         self.follow_resource_changes(ctx);
         self.measure_later(ctx);
-        ctx.spawn_then(crate::storage::replicas::watch(Arc::clone(&self.env)), |_, (), _| {});
+        self.env.storage_actors.watch_replicas();
         self.drive_feed(FeedEvent::Reconnected, ctx);
     }
 

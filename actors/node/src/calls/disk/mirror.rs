@@ -20,7 +20,7 @@ use super::{disk_label, recover_by_repeating, storage_of};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
-use crate::storage::replicas;
+use crate::storage::replicas::Trigger;
 
 /// How often the sync state is polled. A shorter interval would poll faster than the state changes;
 /// a longer one would delay a migration after a quick sync.
@@ -114,14 +114,16 @@ impl CallHandler for DiskChangeReplica {
                 let Some(trouble) =
                     trouble.filter(|trouble| *trouble != ReplicaProblem::StorageFailed)
                 else {
-                    return report_replicas(env).await;
+                    return report_replicas(env, &self.disk, Trigger::Call).await;
                 };
                 let error = StorageError::ReplicaDegraded { disk: self.disk.uuid, trouble };
                 return Err(disk_fault(&error, &attempted));
             }
             let changed = change_replica(env, &self.disk, &self.change, &attempted).await;
             env.resources_changed.notify_one();
-            env.replicas.changed.notify_one();
+            if let Ok(storage) = env.storage_actors.get(self.disk.template()) {
+                storage.actor().notify_replica_change();
+            }
             changed?;
             if self.change != ReplicaChange::Verify {
                 return Ok(CallOutcome::default());
@@ -129,8 +131,8 @@ impl CallHandler for DiskChangeReplica {
             let disk = self.disk.uuid;
             let error = match query_mirror_state(env, &self.disk, &attempted).await? {
                 MirrorState { in_sync: true, .. } => {
-                    replicas::permit(env, disk).await.map_err(|fault| fault.context(attempted))?;
-                    return Ok(CallOutcome::default());
+                    let permitted = report_replicas(env, &self.disk, Trigger::Use(disk)).await;
+                    return permitted.map_err(|fault| fault.context(attempted));
                 }
                 MirrorState { trouble: Some(trouble @ ReplicaProblem::StorageFailed), .. } => {
                     StorageError::ReplicaDegraded { disk, trouble }
@@ -148,15 +150,22 @@ impl CallHandler for DiskChangeReplica {
     }
 }
 
-/// Reports the replicas now, because the next step may rely on the Raft log to know that a replica
-/// has caught up.
-async fn report_replicas(env: &NodeEnv) -> Result<CallOutcome, Fault> {
-    replicas::report(env).await.map(|()| CallOutcome::default())
+/// Reports the replicas of the disk's backend now, because the next step may rely on the Raft log
+/// to know that a replica has caught up.
+async fn report_replicas(
+    env: &NodeEnv,
+    disk: &Volume,
+    trigger: Trigger,
+) -> Result<CallOutcome, Fault> {
+    let storage = env.storage_actors.get(disk.template());
+    let storage = storage.map_err(|error| disk_fault(&error, "report the replicas"))?;
+    storage.actor().report_replicas(trigger).await.map(|()| CallOutcome::default())
 }
 
 impl CallHandler for NodeReportReplicas {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        report_replicas(env).boxed()
+        async move { env.storage_actors.report_replicas().await.map(|()| CallOutcome::default()) }
+            .boxed()
     }
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
@@ -190,7 +199,7 @@ impl CallHandler for DiskAwaitSync {
                     query_mirror_state(env, disk, &attempted).await?;
                 // A disconnected replica cannot know what it is missing.
                 if in_sync && trouble.is_none() {
-                    return report_replicas(env).await;
+                    return report_replicas(env, disk, Trigger::Call).await;
                 }
                 // The peer may have refused the connection before a step of this job gave both the
                 // same options, or this machine may have rebooted since that step.
