@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_host::{Blocking, BlockingLost};
+use gantry_host::{Blocking, BlockingLost, Pool};
 use gantry_link::{BulkError, BulkRefusal, BulkStream, Peer};
 use gantry_model::errors::Fault;
 use gantry_model::ids::Revision;
@@ -38,9 +38,8 @@ pub const ADOPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for opening the journal, which takes milliseconds, or seconds if it needs repair.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a backend's blocking work waits for a thread. Image copies occupy threads for minutes,
-/// so a shorter timeout would fail operations that only need to wait; a longer one would hide hung
-/// storage.
+/// How long a backend's blocking work waits for a simulated thread. Only a shorter timeout could
+/// change a run, by failing operations that only need to wait.
 const BACKEND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Why the node agent did not start. No part of it is left running.
@@ -328,15 +327,15 @@ async fn wait_until_ready(mut ready: watch::Receiver<Readiness>) -> Result<(), S
     })
 }
 
-/// Runs the blocking work of hypervisors and storage backends on the platform's pools: in threads
-/// on a real node, inline in a simulation.
+/// Runs the blocking work of hypervisors and storage backends: on [`Pool`] on a real node, and
+/// inline after a random delay in a simulation.
 #[derive(Clone, Debug)]
 pub struct PlatformBlocking {
     platform: Platform,
 }
 
 impl PlatformBlocking {
-    /// Uses the pools of `platform`.
+    /// Runs work as `platform` requires.
     #[must_use]
     pub fn new(platform: Platform) -> Self {
         Self { platform }
@@ -348,6 +347,10 @@ impl Blocking for PlatformBlocking {
         &self,
         work: Box<dyn FnOnce() + Send>,
     ) -> futures_util::future::BoxFuture<'static, Result<(), BlockingLost>> {
+        if !self.platform.is_simulated() {
+            // The platform's pools are small, so one hanging backend would take all their threads.
+            return Pool.run(work);
+        }
         let platform = self.platform.clone();
         Box::pin(async move {
             let deadline = platform.clock().now() + BACKEND_TIMEOUT;

@@ -174,7 +174,18 @@ impl NodeEnv {
         self.run_blocking(BlockingClass::Quick, name, QUICK_POOL_TIMEOUT, work).await
     }
 
-    /// Runs blocking work that writes and flushes a file.
+    /// Like [`Self::run_quick`], for a file that may be on a file server. If that hangs, it blocks
+    /// only threads that the node's reports and its journal do not need.
+    pub(crate) async fn run_on_remote_file<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, BlockingError> {
+        self.run_blocking(BlockingClass::Command, name, QUICK_POOL_TIMEOUT, work).await
+    }
+
+    /// Runs blocking work that writes and flushes a file. The journal uses the same threads, so the
+    /// file must not be on the storage of instances.
     pub(crate) async fn run_on_disk_pool<T: Send + 'static>(
         &self,
         name: &'static str,

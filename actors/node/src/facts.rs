@@ -288,7 +288,8 @@ async fn query_image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
         Err(error) => negative_fact(ErrorChain(&error).to_string()),
     };
     let attempted = format!("inspect image {path}");
-    env.run_quick("inspect an image", inspect).await.map_err(|error| pool_fault(&error, &attempted))
+    let inspected = env.run_on_remote_file("inspect an image", inspect).await;
+    inspected.map_err(|error| pool_fault(&error, &attempted))
 }
 
 /// Returns the free space of a storage pool.

@@ -44,8 +44,10 @@ pub(crate) async fn query_exports(env: &NodeEnv, path: Option<String>) -> Result
         Some(path) => exports.find(&path).map(|export| Fact::Export(export.map(Box::new))),
         None => exports.list().map(Fact::Exports),
     };
-    let result =
-        env.run_quick(attempted, read).await.map_err(|error| pool_fault(&error, attempted))?;
+    let result = env
+        .run_on_remote_file(attempted, read)
+        .await
+        .map_err(|error| pool_fault(&error, attempted))?;
     Ok(result.unwrap_or_else(|error| Fact::No { reason: error.to_string() }))
 }
 

@@ -28,7 +28,7 @@ use super::{CallHandler, disk};
 use crate::actors::hypervisor::HypervisorHandle;
 use crate::actors::services::Subject;
 use crate::calls::deadline::call_deadline;
-use crate::env::{NodeEnv, pool_fault};
+use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 use crate::storage::disk_links;
 
@@ -101,8 +101,9 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
         let open =
             move || std::fs::File::options().read(true).custom_flags(nix::libc::O_EXCL).open(path);
         let attempted = format!("start instance {}", spec.name);
-        let opened = env.run_on_disk_pool("open a disk", open).await;
-        let opened = opened.map_err(|error| pool_fault(&error, &attempted))?;
+        let to_fault = |error: StorageError| disk_fault(&error, &attempted);
+        let storage = env.storage_actors.get(disk.template()).map_err(to_fault)?;
+        let opened = storage.run_io("open", Some(disk), open).await.map_err(to_fault)?;
         // The hypervisor reports any other failure.
         if opened.is_err_and(|error| error.kind() == std::io::ErrorKind::ResourceBusy) {
             return Err(disk_fault(&StorageError::InUse { name }, &attempted));

@@ -13,6 +13,11 @@ use super::{Executor, ExecutorKind, Inner, Platform};
 /// threads than cores only add thread hops.
 const WORKERS_MAX: usize = 256;
 
+/// Maximum number of threads for `spawn_blocking`, per event loop. They start on demand. Callers
+/// limit their own use, but a thread on hung storage never returns, so with tokio's default of 512
+/// a few such callers could leave none for the others.
+const BLOCKING_THREADS_MAX: usize = 4096;
+
 /// The thread configuration of a real platform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RealConfig {
@@ -143,7 +148,10 @@ impl Platform {
 }
 
 fn build_event_loop() -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .build()
 }
 
 /// Runs the actix system and its own arbiter until the platform is dropped.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use gantry_model::errors::Fault;
 use gantry_model::messages::SelfFence;
@@ -16,6 +17,10 @@ use crate::actors::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT, HypervisorHandle}
 use crate::actors::{ActorRefs, NodeActor};
 use crate::calls::kill_guest;
 use crate::env::NodeEnv;
+
+/// How many guests are killed at once. Each kill detaches the guest's disks, so with a low value a
+/// hanging backend would keep other guests alive. A higher one would overflow the journal's queue.
+const KILLS_AT_ONCE: usize = 128;
 
 impl Handler<SelfFence> for NodeActor {
     fn handle(
@@ -54,9 +59,9 @@ async fn stop_all(env: &NodeEnv, refs: &ActorRefs) -> Result<Vec<String>, Fault>
             Err(fault) => failure = Some(fault),
         }
     }
-    for storage in env.storage.iter() {
-        let Some(mirror) = storage.capabilities().mirror else { continue };
-        match mirror.stop_all().await {
+    let mirrors = env.storage.iter().filter_map(|storage| storage.capabilities().mirror);
+    for result in join_all(mirrors.map(|mirror| mirror.stop_all())).await {
+        match result {
             Ok(disks) => stopped.extend(disks.iter().map(|disk| format!("replica of {disk}"))),
             Err(error) => failure = Some(Fault::from_error(error.code(), "stop a replica", &error)),
         }
@@ -78,8 +83,7 @@ async fn kill_guests(
         Ok(listing) => listing.guests,
         Err(fault) => return vec![Err(fault)],
     };
-    let mut results = Vec::new();
-    for guest in guests {
+    let kills = guests.into_iter().map(|guest| async move {
         tracing::warn!(instance = %guest.name, "killing a guest, because this node is offline");
         // A shutdown in progress may hold the guest's lock. If its actor is gone, so is the call.
         if let Some(actor) = refs.instance(guest.instance) {
@@ -88,7 +92,7 @@ async fn kill_guests(
             });
         }
         let killed = handle.guard(GUEST_TIMEOUT, Box::pin(kill_guest(env, &guest))).await;
-        results.push(killed.flatten().map(|()| format!("instance {}", guest.name)));
-    }
-    results
+        killed.flatten().map(|()| format!("instance {}", guest.name))
+    });
+    futures_util::stream::iter(kills).buffer_unordered(KILLS_AT_ONCE).collect().await
 }

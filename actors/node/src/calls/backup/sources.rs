@@ -90,10 +90,9 @@ async fn capture(
         gantry_host::fs::sparse::drop_cache(&file)?;
         file.take(FIRMWARE_BYTES_MAX).read_to_end(&mut content).map(|_| content)
     };
-    let reading = env.run_on_disk_pool("read the firmware's disks", move || {
-        firmware.into_iter().map(read).collect::<std::io::Result<_>>()
-    });
-    let contents = reading.await??;
+    let reading =
+        run_disk_io(env, move || firmware.into_iter().map(read).collect::<std::io::Result<_>>());
+    let contents = reading.await?;
     hypervisor.quiescer()?.release(new.instance).await?;
     Ok((frozen, images, contents))
 }
