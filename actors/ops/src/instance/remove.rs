@@ -86,6 +86,7 @@ impl LogicalUnit for InstanceRemove {
         let name = format!("remove instance {}", instance.name);
         let action = StepAction::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
         steps.push(Step::new(name, action));
+        guest::release_nodes_of_shared_disks(instance, &mut steps);
         steps
     }
 }

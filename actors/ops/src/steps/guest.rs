@@ -141,6 +141,20 @@ pub(crate) fn instance_then_node_locks(
     Ok(last_stage(node_locks(instance.nodes())))
 }
 
+/// Makes `steps` release the node locks at once if the instance's disks are on shared storage. They
+/// take no space from a node, and if their storage hangs, the locks would block the node's other
+/// instances.
+pub(crate) fn release_nodes_of_shared_disks(instance: &Instance, steps: &mut [Step]) {
+    let is_shared = !instance.disks.is_empty()
+        && instance.disks.iter().all(|disk| disk.template().is_reachable_everywhere());
+    if is_shared && let Some(first) = steps.first_mut() {
+        first.keeps = Some(vec![
+            (LockName::bgl(), LockMode::Shared),
+            (LockName::instance(&instance.name), LockMode::Exclusive),
+        ]);
+    }
+}
+
 /// Exclusive locks on nodes and on their resources.
 pub(crate) fn node_locks(
     nodes: impl Iterator<Item = NodeUuid>,

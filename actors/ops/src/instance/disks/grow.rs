@@ -190,6 +190,7 @@ impl LogicalUnit for InstanceGrowDisk {
         if let Some(first) = steps.first_mut() {
             first.log_message = Some(opening_lines(plan));
         }
+        guest::release_nodes_of_shared_disks(instance, &mut steps);
         steps
     }
 }

@@ -1,12 +1,12 @@
 //! Tests of OP_INSTANCE_REMOVE.
 
-use gantry_model::config::AdminState;
+use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::errors::FaultCode;
-use gantry_model::opcodes::InstanceRemove;
+use gantry_model::opcodes::{InstanceCreate, InstanceRemove};
 use gantry_model::units::Millis;
 
 use crate::fixture::{Fixture, all_steps, node_id};
-use crate::samples::{remove, with_unfinished_migration};
+use crate::samples::{create, remove, with_unfinished_migration};
 use crate::steps::guest::SHUTDOWN_TIMEOUT_MAX;
 
 // covers: O34 L28
@@ -20,6 +20,23 @@ fn locks_are_the_instance_and_then_its_node() {
             ["node/node2 Hold(Exclusive)", "node-res/node2 Hold(Exclusive)"],
         ]
     );
+}
+
+#[test]
+fn the_node_is_released_at_once_only_if_the_disks_are_shared() {
+    let n_kept_locks = |fixture: &Fixture| {
+        let op = remove().into();
+        let plan = fixture.check(&op).expect("not refused");
+        all_steps(&op, &plan).remove(0).keeps.map(|locks| locks.len())
+    };
+    assert_eq!(n_kept_locks(&Fixture::with_instance()), None);
+    let mut fixture = Fixture::new();
+    fixture.change_cluster(|cluster| {
+        cluster.enabled_disk_templates.push(DiskTemplate::SharedFile);
+        cluster.shared_file_storage_dir = "/shared".into();
+    });
+    fixture.run(InstanceCreate { disk_template: DiskTemplate::SharedFile, ..create() });
+    assert_eq!(n_kept_locks(&fixture), Some(2), "the cluster and the instance");
 }
 
 #[test]
