@@ -19,6 +19,7 @@ mod demo;
 mod disk_content;
 mod disk_full;
 mod fixture;
+mod frozen_storage;
 mod grow_disk;
 mod guest_death;
 mod guest_start;

@@ -43,6 +43,7 @@ mod sites;
 mod slow_disk;
 mod spread;
 mod stale_replicas;
+mod storage_isolation;
 mod submission;
 mod transitions;
 mod verify;

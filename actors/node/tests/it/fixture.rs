@@ -65,6 +65,8 @@ pub(crate) struct Fixture {
     pub(crate) scripts: FakeScripts,
     /// The disk of the journal, if it is not a file in `dir`.
     pub(crate) journal: Option<FaultyDisk>,
+    /// The threads of the backend for `sharedfile`, if they are not the platform's.
+    pub(crate) shared_blocking: Option<Arc<dyn Blocking>>,
     pub(crate) boots: AtomicU64,
     /// Runs the I/O of copies and backups.
     pub(crate) blocking: Arc<dyn Blocking>,
@@ -92,6 +94,7 @@ impl Fixture {
             management: FakeBmc::default(),
             scripts: FakeScripts::default(),
             journal: None,
+            shared_blocking: None,
             boots: AtomicU64::new(1),
             blocking: Arc::new(Inline),
         }
@@ -141,8 +144,9 @@ impl Fixture {
     }
 
     fn config(&self, platform: &Platform, crash_points: CrashPoints) -> NodeConfig {
-        let blocking = Arc::new(PlatformBlocking::new(platform.clone()));
+        let blocking: Arc<dyn Blocking> = Arc::new(PlatformBlocking::new(platform.clone()));
         let file = FileStorage::new(self.file_dir(), blocking.clone()).expect("absolute");
+        let blocking = self.shared_blocking.clone().unwrap_or(blocking);
         let shared = FileStorage::shared(self.shared_dir(), blocking).expect("absolute");
         let storage = StorageRegistry::new()
             .with(Arc::new(DisklessStorage))

@@ -16,6 +16,7 @@ mod faulty;
 mod fixture;
 mod guests;
 mod hooks;
+mod hung_storage;
 mod hypervisor_outages;
 mod journal;
 mod local;
