@@ -30,6 +30,7 @@ mod placement;
 mod quinn_peer;
 mod remote_ask;
 mod snapshot;
+mod start_stop;
 mod steady;
 mod submitters;
 mod takeover;
@@ -59,6 +60,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "large", run: large::run },
     Benchmark { name: "disk_copy", run: disk_copy::run },
     Benchmark { name: "guests", run: guests::run },
+    Benchmark { name: "start_stop", run: start_stop::run },
     Benchmark { name: "backups", run: backups::run },
     Benchmark { name: "from_image", run: guests::run_from_image },
     Benchmark { name: "earlier", run: earlier::run },

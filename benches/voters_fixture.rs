@@ -39,8 +39,19 @@ pub(crate) struct VoterCluster {
 impl VoterCluster {
     /// Starts a cluster of `n` voters.
     pub(crate) async fn start(n: usize) -> anyhow::Result<Self> {
-        let mut cluster =
-            Self { members: Vec::new(), binary: gantry_binary()?, dir: create_bench_dir()? };
+        let cluster = Self::start_daemons(gantry_binary()?, n).await?;
+        let client = cluster.connect_to(0).await?;
+        cluster.wait_for_voters(&client).await?;
+        Ok(cluster)
+    }
+
+    /// Starts a cluster of one node that runs `binary`.
+    pub(crate) async fn start_single(binary: PathBuf) -> anyhow::Result<Self> {
+        Self::start_daemons(binary, 1).await
+    }
+
+    async fn start_daemons(binary: PathBuf, n: usize) -> anyhow::Result<Self> {
+        let mut cluster = Self { members: Vec::new(), binary, dir: create_bench_dir()? };
         for number in 0..n {
             let name = format!("node{number}.bench");
             let state = cluster.dir.path().join(&name);
@@ -53,8 +64,6 @@ impl VoterCluster {
             cluster.init_member(number)?;
             cluster.restart(number).await?;
         }
-        let client = cluster.connect_to(0).await?;
-        cluster.wait_for_voters(&client).await?;
         Ok(cluster)
     }
 
