@@ -1,6 +1,6 @@
 //! The node agent, which carries out the cluster's work on one node.
 //!
-//! It owns the actors `/node/<uuid>`, `/instance/<uuid>` and `/instance/<uuid>/disk/<n>`, the
+//! It owns the actors of the node and of its instances, disks and storage backends, the
 //! [intent journal](journal) that makes each effect happen once, the node calls with their
 //! recovery, consoles, and the [`feed`] of events to the master. The daemon starts it with
 //! [`NodeAgent::start`]; jobs reach it only through messages.
