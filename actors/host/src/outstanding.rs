@@ -14,6 +14,13 @@ tokio::task_local! {
 pub struct OutstandingWork(watch::Sender<()>);
 
 impl OutstandingWork {
+    /// Where the future that is being polled is tracked. Pass it to another task that does a part
+    /// of that work.
+    #[must_use]
+    pub fn current() -> Self {
+        CURRENT.try_with(Self::clone).unwrap_or_default()
+    }
+
     /// Runs `future`, and counts each [`WorkGuard`] that it creates.
     /// [`run_blocking`](crate::run_blocking) creates one for each piece of work.
     pub fn track<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {

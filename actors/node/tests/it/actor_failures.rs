@@ -41,6 +41,8 @@ struct Counts {
     n_started: usize,
     n_running: usize,
     has_overlapped: bool,
+    /// How much longer than usual the next piece of work takes.
+    next_delay: Duration,
 }
 
 impl SlowPool {
@@ -51,6 +53,11 @@ impl SlowPool {
 
     pub(crate) fn n_started(&self) -> usize {
         self.0.lock().n_started
+    }
+
+    /// Makes the next piece of work take `delay` longer.
+    pub(crate) fn delay_next(&self, delay: Duration) {
+        self.0.lock().next_delay = delay;
     }
 
     /// Returns while the `number`th piece of work is running.
@@ -80,9 +87,10 @@ impl SlowPool {
 impl Blocking for SlowPool {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, Result<(), BlockingLost>> {
         let pool = self.clone();
+        let delay = std::mem::take(&mut self.0.lock().next_delay);
         let thread = tokio::spawn(async move {
             pool.count_start();
-            tokio::time::sleep(WORK_TIME).await;
+            tokio::time::sleep(WORK_TIME + delay).await;
             work();
             pool.count_end();
         });

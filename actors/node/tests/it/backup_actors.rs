@@ -7,6 +7,7 @@ use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup, NodeBackup
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::actor_failures::{SlowPool, kill_service, restarted_actors, service_path};
@@ -93,6 +94,23 @@ fn a_killed_restore_starts_over_after_its_thread_has_ended() {
             assert_eq!(restarted_actors(&node.system), [service_path(&actor)]);
         });
     }
+}
+
+#[test]
+fn a_stalled_restore_fails_only_after_its_thread_has_ended() {
+    simulate(async {
+        let pool = SlowPool::default();
+        let fixture = pool.fixture();
+        let node = boot_with_backup(&fixture).await;
+        let call = restore(&fixture, 4, WHOLE_TASK);
+        let hang = call.call.timeout() * 3;
+        pool.delay_next(hang);
+        let started_at = Instant::now();
+        let actor = node.system.actor_ref::<CallNode>(call.call.target().path(NODE));
+        let fault = actor.ask(call, hang * 2).await.expect("answered").expect_err("stalled");
+        assert_eq!(fault.code, FaultCode::DeadlineExceeded, "{fault:?}");
+        assert!(started_at.elapsed() >= hang, "{:?}", started_at.elapsed());
+    });
 }
 
 #[test]

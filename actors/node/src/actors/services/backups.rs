@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use backup::{BackupActor, BackupRequest};
 use gantry_host::stall::{ProgressFlag, WorkLock};
+use gantry_host::{OutstandingWork, WorkGuard};
 use gantry_hv::ShutdownDeadline;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::NodeBackup;
@@ -138,6 +139,8 @@ impl ActorHandle<BackupsActor> {
             deadline: deadline.clone(),
             lock,
             progress: ProgressFlag::current(),
+            outstanding: OutstandingWork::current(),
+            guard: WorkGuard::for_current_task(),
             span: tracing::Span::current(),
             reply,
         };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gantry_backup::BackupOperation;
 use gantry_host::stall::{ProgressFlag, WorkLock};
+use gantry_host::{OutstandingWork, WorkGuard};
 use gantry_hv::ShutdownDeadline;
 use gantry_model::rpc::calls::NodeBackup;
 use gantry_runtime::{Actor, Context, Protocol, TimerHandle};
@@ -31,6 +32,10 @@ pub(super) struct BackupRequest {
     /// The lock of the task.
     pub(super) lock: WorkLock,
     pub(super) progress: ProgressFlag,
+    /// Counts the threads for the caller, which must not fail a restore that may still write.
+    pub(super) outstanding: OutstandingWork,
+    /// Counts there until this actor can start no further thread for the call.
+    pub(super) guard: WorkGuard,
     pub(super) span: Span,
     pub(super) reply: oneshot::Sender<Answer>,
 }
@@ -61,16 +66,18 @@ impl BackupActor {
     /// Runs a call for as long as its caller waits. A new task replaces the one that a lost job has
     /// left behind.
     pub(super) fn execute(&mut self, request: BackupRequest, ctx: &mut Context<Self>) {
-        let BackupRequest { call, deadline, lock, progress, span, mut reply } = request;
+        let BackupRequest { call, deadline, lock, progress, outstanding, guard, span, mut reply } =
+            request;
         let id = call.task_id;
         let suspended = self.suspended.take().filter(|task| task.id == id);
         let mut operation = suspended.map(|task| task.operation);
         let env = Arc::clone(&self.env);
         let run = async move {
+            let _guard = guard;
             let lock = choose_lock(&call, lock).await;
             // Boxed, because each enclosing future would hold another copy of this large one.
             let work = Box::pin(execute_backup_call(&env, &call, &mut operation, deadline));
-            let answer = lock.run(progress, work).await;
+            let answer = outstanding.track(lock.run(progress, work)).await;
             (answer, operation)
         };
         let run_while_wanted = async move {
