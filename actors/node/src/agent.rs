@@ -27,7 +27,6 @@ use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
 use crate::health_check::neighbors::Probe;
 use crate::journal::{Journal, JournalError, Medium};
-use crate::tasks::TaskSpawner;
 use crate::transfer::incoming::{GuestDisk, GuestMemory, GuestPages, receive, receive_pages};
 
 /// Timeout for adopting the running guests. Querying a thousand guests takes a few seconds. A
@@ -75,14 +74,6 @@ impl std::fmt::Debug for NodeAgent {
     }
 }
 
-/// Serves a bulk stream in a task of the node actor. If the task cannot be spawned, the peer sees
-/// the stream end, and its job fails or retries.
-fn spawn(env: &NodeEnv, serve: impl Future<Output = ()> + Send + 'static) {
-    if let Some(tasks) = env.tasks.get() {
-        let _ignored = tasks.spawn(serve);
-    }
-}
-
 impl NodeAgent {
     /// Opens the journal to pass to [`Self::start`].
     ///
@@ -124,10 +115,7 @@ impl NodeAgent {
         let make = move || {
             NodeActor::new(Arc::clone(&actor_env), Arc::clone(&actor_refs), readiness.clone())
         };
-        let actor = system.spawn(path.clone(), SpawnOptions::default(), make);
-        let actor = actor.map_err(StartError::Spawn)?;
-        // This cannot be set yet, because the cell was created above.
-        let _unset = env.tasks.set(TaskSpawner::new(actor));
+        system.spawn(path.clone(), SpawnOptions::default(), make).map_err(StartError::Spawn)?;
         if let Err(error) = wait_until_ready(ready).await {
             system.stop_and_wait(&path, OPEN_TIMEOUT).await;
             return Err(error);
@@ -157,13 +145,7 @@ impl NodeAgent {
     pub fn connect(&self) -> Result<(), BulkError> {
         self.accept_migrations()?;
         self.accept_copies()?;
-        self.accept::<Probe, (), Infallible>(
-            |_, _, ()| Ok(()),
-            |env, _, (), mut stream| {
-                // Dropping the stream now would reset it before the neighbor has read our reply.
-                spawn(env, async move { drop((stream.reader.read().await, stream)) });
-            },
-        )?;
+        self.accept_probes()?;
         if let Some(link) = self.system.link() {
             // A node keeps the same link for as long as it runs, so a second call changes nothing.
             let _already_set = self.env.link.set(Arc::downgrade(&link));
@@ -195,6 +177,21 @@ impl NodeAgent {
                 if let Some(env) = serve_env.upgrade() {
                     serve(&env, peer, header, stream);
                 }
+            },
+        )
+    }
+
+    /// Accepts the streams with which neighbors check that they can reach this node.
+    fn accept_probes(&self) -> Result<(), BulkError> {
+        let refs = Arc::downgrade(&self.refs);
+        self.accept::<Probe, (), Infallible>(
+            |_, _, ()| Ok(()),
+            move |_, _, (), mut stream| {
+                let Some(refs) = refs.upgrade() else { return };
+                let Some(node) = refs.node.get() else { return };
+                // Dropping the stream now would reset it before the neighbor has read our reply.
+                let linger = async move { drop((stream.reader.read().await, stream)) };
+                let _stopping = node.act(move |_, ctx| ctx.spawn_then(linger, |_, (), _| {}));
             },
         )
     }

@@ -28,7 +28,6 @@ use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
-use crate::tasks::TaskSpawner;
 
 /// How long a node call waits for a slot in the disk pool. A flush takes milliseconds and is shared
 /// by several calls, so only a hung disk exceeds this. A lower value fails jobs on a brief disk
@@ -85,8 +84,6 @@ pub(crate) struct NodeEnv {
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     journal: Arc<Journal>,
     platform: Platform,
-    /// Spawns tasks that belong to the node's actor. Set when that actor starts.
-    pub(crate) tasks: OnceLock<TaskSpawner>,
     calls: watch::Sender<usize>,
     closing: AtomicBool,
 }
@@ -131,7 +128,6 @@ impl NodeEnv {
             link: OnceLock::new(),
             journal,
             platform: system.platform().clone(),
-            tasks: OnceLock::new(),
             calls: watch::Sender::new(0),
             closing: AtomicBool::new(false),
         })

@@ -29,7 +29,6 @@ mod metadata;
 mod scripts;
 mod shell;
 mod storage;
-mod tasks;
 mod transfer;
 mod usage;
 
