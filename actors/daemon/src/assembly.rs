@@ -15,7 +15,7 @@ use gantry_master::{CertificateSigner, LockWaits, Master, MasterConfig, witness}
 use gantry_model::config::Node;
 use gantry_model::config::trust::RevocationList;
 use gantry_model::ids::{NodeUuid, Revision};
-use gantry_model::messages::{cluster_path, locks_path};
+use gantry_model::messages::{cluster_path, locks_path, workflows_path};
 use gantry_node::journal::Journal;
 use gantry_node::{NodeAgent, NodeConfig};
 use gantry_runtime::{Platform, System, SystemConfig, SystemEvent};
@@ -399,7 +399,8 @@ async fn wait_for_master_actor_failure(
     events: &mut broadcast::Receiver<SystemEvent>,
     system: &System,
 ) {
-    let is_lost = || [cluster_path(), locks_path()].iter().any(|path| !system.is_live(path));
+    let paths = [cluster_path(), locks_path(), workflows_path()];
+    let is_lost = || paths.iter().any(|path| !system.is_live(path));
     loop {
         match events.recv().await {
             Ok(SystemEvent::Escalated { .. }) | Err(RecvError::Lagged(_)) if is_lost() => return,

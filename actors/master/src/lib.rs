@@ -1,4 +1,4 @@
-//! The master role: the cluster, lock and job actors, and the reconcilers.
+//! The master role: the cluster, lock, job and workflow actors, and the reconcilers.
 //!
 //! These actors drive the pure state machines of `engine`. The daemon starts them when this node
 //! becomes the Raft leader and stops them when it loses leadership. They never touch hypervisors,
@@ -15,6 +15,7 @@ mod reconcilers;
 mod requests;
 mod term;
 pub mod witness;
+mod workflows;
 
 pub use context::{CertificateSigner, MasterConfig, SignError};
 pub use lock_waits::{LockWaits, LockWaitsSnapshot};

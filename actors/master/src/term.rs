@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gantry_model::ids::{MasterTerm, NodeUuid};
 use gantry_model::messages::{
-    MasterHasChanged, cluster_path, job_path, locks_path, master_ip_path,
+    MasterHasChanged, cluster_path, job_path, locks_path, master_ip_path, workflows_path,
 };
 use gantry_runtime::{SpawnError, SpawnOptions, Supervision, System, Thread};
 use gantry_store::{Store, StoreError};
@@ -19,6 +19,7 @@ use crate::reconcilers;
 use crate::reconcilers::master_ip;
 use crate::reconcilers::master_ip::MasterIpHandle;
 use crate::requests::SharedRequests;
+use crate::workflows::WorkflowActor;
 
 /// Why a leader could not start its master term.
 #[derive(Debug, thiserror::Error)]
@@ -84,9 +85,15 @@ impl Master {
         let locks = system
             .spawn(locks_path(), lock_options, move || LockActor::restore(&for_locks))
             .map_err(StartError::Spawn)?;
-        system
+        let cluster = system
             .spawn(cluster_path(), control(), move || {
                 ClusterActor::new(for_cluster.clone(), locks.clone())
+            })
+            .map_err(StartError::Spawn)?;
+        let for_workflows = context.clone();
+        system
+            .spawn(workflows_path(), control(), move || {
+                WorkflowActor::new(for_workflows.clone(), cluster.clone())
             })
             .map_err(StartError::Spawn)?;
         if let Some(former) = former.filter(|former| *former != context.config.node) {
@@ -108,10 +115,11 @@ impl Master {
     pub async fn stop(self, grace: Duration) {
         tracing::info!(term = %self.term, "this node is no longer the master");
         self.shutdown.send_replace(true);
+        let mut all_stopped = self.system.stop_and_wait(workflows_path(), grace).await;
         // Wait for the reconcilers, so that their last messages precede the release of the IP.
         drop(tokio::time::timeout(grace, self.shutdown.closed()).await);
         master_ip::release_at_term_end(&self.context).await;
-        let mut all_stopped = self.system.stop_and_wait(cluster_path(), grace).await;
+        all_stopped &= self.system.stop_and_wait(cluster_path(), grace).await;
         for id in &self.store.snapshot().unfinished {
             all_stopped &= self.system.stop_and_wait(job_path(*id), grace).await;
         }

@@ -122,6 +122,8 @@ macro_rules! number_ids {
 number_ids! {
     /// A job. IDs are positive, increasing and never reused.
     JobId
+    /// A workflow. IDs are positive and increasing.
+    WorkflowId
     /// A master term: the log index of a leader's takeover entry. Fences off earlier leaders.
     MasterTerm
     /// How often a job has been placed on an actor. Fences off the job's earlier actors.

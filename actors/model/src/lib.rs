@@ -5,7 +5,7 @@
 //!
 //! The modules form layers, and each imports only from those before it: basic values such as
 //! [`ids`], [`names`], [`units`] and [`errors`]; [`params`]; [`config`]; [`opcodes`]; [`deltas`];
-//! [`rpc`]; [`jobs`]; [`messages`]; [`compat`].
+//! [`rpc`]; [`jobs`]; [`workflows`]; [`messages`]; [`compat`].
 
 /// Whether this build has test-only features: the next state version, or fault injection. A release
 /// build of `gantry` fails if this is true; a release build of the simulation may have them.
@@ -38,3 +38,4 @@ mod text;
 pub mod transitions;
 pub mod units;
 pub mod verify;
+pub mod workflows;

@@ -32,6 +32,7 @@ mod storage;
 mod tags;
 mod test;
 pub mod verify;
+pub mod workflows;
 
 use std::panic::AssertUnwindSafe;
 

@@ -119,6 +119,8 @@ impl OobManagement {
                 self.switch_off(name).await;
                 Ok(String::new())
             }
+            // The test finds the request, and boots the machine.
+            "power-on" => Ok(String::new()),
             "power-status" => {
                 let powered = !self.with_machines(|machines| machines.off.contains(name));
                 Ok(format!("{{\"powered\": {powered}}}"))

@@ -49,3 +49,4 @@ mod transitions;
 mod verify;
 mod watcher;
 mod witness;
+mod workflows;

@@ -127,6 +127,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     ];
     let more = machine_messages(cluster).into_iter().chain(merge_messages(cluster));
     let more = more.chain(gateway_messages(&node, &guest));
+    let more = more.chain(workflow_messages());
     entries.into_iter().chain(report_messages(&to)).chain(more).collect()
 }
 
@@ -144,6 +145,20 @@ fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [MessageEntry; 8] {
         entry::<ConnectDisplay>(guest),
         entry::<ReadDisplay>(guest),
         entry::<WriteDisplay>(guest),
+    ]
+}
+
+fn workflow_messages() -> Vec<MessageEntry> {
+    use gantry_model::messages::{
+        ControlWorkflow, ListWorkflows, QueryWorkflow, StartWorkflow, WaitWorkflow, workflows_path,
+    };
+    let to = workflows_path();
+    vec![
+        entry::<StartWorkflow>(&to),
+        entry::<ControlWorkflow>(&to),
+        entry::<ListWorkflows>(&to),
+        entry::<QueryWorkflow>(&to),
+        entry::<WaitWorkflow>(&to),
     ]
 }
 

@@ -159,6 +159,11 @@ impl Client {
         self.requests.trace()
     }
 
+    /// A new id for a request that the cluster deduplicates.
+    pub(crate) fn next_request_id(&self) -> RequestId {
+        self.requests.next()
+    }
+
     /// A human-readable description of the peer, such as its address.
     #[must_use]
     pub fn describe(&self) -> String {

@@ -39,6 +39,7 @@ mod transport;
 mod view;
 pub mod views;
 mod watch;
+mod workflows;
 
 pub use certificates::IssuedCertificate;
 pub use client::{Client, DelayCallback, RequestIdSource};
@@ -56,3 +57,4 @@ pub use retry::{
 pub use transport::Transport;
 pub use view::View;
 pub use watch::JobWatch;
+pub use workflows::WorkflowWatch;

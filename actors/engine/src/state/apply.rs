@@ -93,6 +93,12 @@ impl ClusterState {
                 .check_term(*term)
                 .and_then(|()| self.change_priority(*job, *priority))
                 .map(|()| Applied::Done),
+            Command::Workflow { term, change } => self.check_term(*term).and_then(|()| {
+                let apply = |state: &mut Self| state.change_workflow(change, entry.at);
+                self.with_history(None, entry.at, out, apply)?;
+                self.archive_excess(entry.at, out);
+                Ok(Applied::Done)
+            }),
         };
         outcome.unwrap_or_else(Applied::Refused)
     }
@@ -287,6 +293,7 @@ impl ClusterState {
                 op.rolling_back = None;
             }
         }
+        self.record_workflow_job_end(id, at);
         self.unfinished.remove(&id);
         self.locks.remove(&id);
     }

@@ -18,6 +18,8 @@ use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
 
+use super::WorkflowChange;
+
 /// The maximum size of an encoded entry. The largest realistic entry submits 5,000 jobs (about
 /// 3 MiB), which a lower limit would refuse. With a higher limit, an entry and its envelope would
 /// not fit into one frame, so it could be stored but never replicated.
@@ -110,6 +112,8 @@ pub enum Command {
         /// The new priority; lower values go first.
         priority: i8,
     },
+    /// Starts a workflow or changes one.
+    Workflow { term: MasterTerm, change: Box<WorkflowChange> },
 }
 
 /// The initial state of a cluster.

@@ -80,6 +80,7 @@ impl Command {
             Self::Acknowledge { .. } => "acknowledging jobs",
             Self::Expire { .. } => "expiring unacknowledged jobs",
             Self::ChangePriority { .. } => "changing the priority of a job",
+            Self::Workflow { .. } => "a change of a workflow",
             Self::RaiseLevel { .. } => "raising the state level",
             #[cfg(feature = "next-version")]
             Self::NextVersionTest { .. } => "a test command",
@@ -97,6 +98,7 @@ impl Command {
                 let ops = jobs.iter().flat_map(|job| &job.ops);
                 ops.map(|request| request.op.level()).max().unwrap_or(LEVEL_FIRST)
             }
+            Self::Workflow { change, .. } => change.level(),
             _ => LEVEL_FIRST,
         }
     }

@@ -37,6 +37,7 @@ mod tags;
 mod transitions;
 mod trust;
 mod watcher;
+mod workflows;
 
 #[cfg(feature = "schema")]
 use std::collections::{BTreeMap as Map, BTreeSet as Set};
@@ -57,13 +58,14 @@ use gantry_model::config::{
 };
 use gantry_model::ids::{
     DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, MasterTerm, NetworkUuid, NodeUuid,
-    Revision,
+    Revision, WorkflowId,
 };
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName, RepositoryName, SecretName};
 use gantry_model::params::PrivateParams;
 use gantry_model::transitions::{GuestHistory, Transition};
+use gantry_model::workflows::WorkflowRecord;
 use gantry_wire::{CodecError, RequestId};
 pub use history::{
     EmittedRecord, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord,
@@ -84,6 +86,9 @@ pub use transitions::TRANSITIONS_MAX;
 pub use trust::SECRETS_MAX;
 pub(crate) use watcher::is_busy;
 pub use watcher::{ATTEMPTS_MAX, WATCHER_SOURCE, Watcher, WatcherEffect};
+pub use workflows::{
+    FINISHED_WORKFLOWS_MAX, StepJob, WORKFLOW_SOURCE, WorkflowChange, WorkflowStep, WorkflowStop,
+};
 
 pub use self::networks::NO_NETWORK;
 
@@ -195,6 +200,11 @@ pub struct ClusterState {
     /// The keys of `requests` in order of arrival, used to evict the oldest.
     #[cfg_attr(feature = "schema", schemars(with = "Map<Revision, String>"))]
     pub request_order: OrdMap<Revision, RequestId>,
+    /// The unfinished workflows, and the last finished ones of each kind.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<WorkflowId, WorkflowRecord>"))]
+    pub workflows: OrdMap<WorkflowId, Arc<WorkflowRecord>>,
+    /// The most recently assigned workflow id.
+    pub last_workflow: WorkflowId,
 }
 
 impl ClusterState {

@@ -84,6 +84,7 @@ impl ClusterState {
                 job.attempt = JobAttempt(self.generation.max(job.attempt.0 + RECOVERY_ID_GAP));
             }
         }
+        self.pause_workflows_after_recovery(at);
         self.release_reserved_addresses();
         self.mark_instances_unstopped();
         for member in self.nodes.clone().values() {

@@ -27,6 +27,7 @@ mod submit;
 mod transitions;
 mod waiting;
 mod watcher;
+mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

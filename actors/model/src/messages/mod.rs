@@ -14,6 +14,7 @@ mod replicas;
 mod shell;
 mod trust;
 mod wait_reason;
+mod workflows;
 
 pub use actors::{
     ACTOR_ROWS_MAX, ActorList, ActorRow, ActorState, ActorTree, QueryActorTree, QueryActors,
@@ -64,6 +65,9 @@ pub use trust::{
     QueryRevocationList, QueryTrust, TrustView,
 };
 pub use wait_reason::WaitReason;
+pub use workflows::{
+    ControlWorkflow, ListWorkflows, QueryWorkflow, StartWorkflow, WaitWorkflow, WorkflowUpdate,
+};
 
 use crate::ids::{JobId, NodeUuid};
 
@@ -71,6 +75,12 @@ use crate::ids::{JobId, NodeUuid};
 #[must_use]
 pub fn cluster_path() -> ActorPath {
     crate::rpc::calls::path("/cluster")
+}
+
+/// `/cluster/workflows`: the actor that drives the workflows, on the leader.
+#[must_use]
+pub fn workflows_path() -> ActorPath {
+    crate::rpc::calls::path("/cluster/workflows")
 }
 
 /// `/locks`: the lock actor, on the leader.

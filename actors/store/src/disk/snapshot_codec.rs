@@ -40,6 +40,7 @@ pub(crate) fn encode(mut head: SnapshotHeader) -> Result<Bytes, DiskError> {
         locks: Default::default(),
         requests: Default::default(),
         request_order: Default::default(),
+        workflows: Default::default(),
         ..state
     };
     let mut bytes = Vec::new();
@@ -153,6 +154,9 @@ fn split_into_items(state: &ClusterState) -> Vec<SnapshotItem> {
     items.extend(state.locks.iter().map(|(id, held)| SnapshotItem::Locks(*id, held.clone())));
     items.extend(state.requests.iter().map(|(id, jobs)| SnapshotItem::Request(*id, jobs.clone())));
     items.extend(state.request_order.iter().map(|(at, id)| SnapshotItem::RequestOrder(*at, *id)));
+    items.extend(
+        state.workflows.iter().map(|(id, record)| SnapshotItem::Workflow(*id, record.clone())),
+    );
     items
 }
 
@@ -185,6 +189,7 @@ fn restore_item(state: &mut ClusterState, item: SnapshotItem) -> Result<(), Disk
         SnapshotItem::Locks(id, held) => drop(state.locks.insert(id, held)),
         SnapshotItem::Request(id, jobs) => drop(state.requests.insert(id, jobs)),
         SnapshotItem::RequestOrder(at, id) => drop(state.request_order.insert(at, id)),
+        SnapshotItem::Workflow(id, record) => drop(state.workflows.insert(id, record)),
     }
     Ok(())
 }

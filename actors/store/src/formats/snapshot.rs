@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Instance, Node};
-use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision};
+use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision, WorkflowId};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::transitions::GuestHistory;
 use gantry_model::units::Timestamp;
+use gantry_model::workflows::WorkflowRecord;
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
 
@@ -89,4 +90,5 @@ pub enum SnapshotItem {
     Request(#[cfg_attr(feature = "schema", schemars(with = "String"))] RequestId, Arc<Vec<JobId>>),
     /// The revision at which a submit request was applied.
     RequestOrder(Revision, #[cfg_attr(feature = "schema", schemars(with = "String"))] RequestId),
+    Workflow(WorkflowId, Arc<WorkflowRecord>),
 }

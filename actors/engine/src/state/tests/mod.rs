@@ -19,3 +19,4 @@ mod tags;
 mod transitions;
 mod trust;
 mod watcher;
+mod workflows;

@@ -184,6 +184,7 @@ fn with_fencing_tokens(state: &ClusterState, mut command: Command, is_current: b
         | Command::RaiseLevel { term, .. }
         | Command::Acknowledge { term, .. }
         | Command::Expire { term, .. }
+        | Command::Workflow { term, .. }
         | Command::Archive { term, .. } => *term = lagging_term,
         Command::Job(entry) => {
             entry.term = state.term;

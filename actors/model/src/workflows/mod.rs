@@ -1,0 +1,12 @@
+//! Workflows: operations of many jobs, which the master drives and records in the log.
+
+mod moves;
+mod record;
+mod spec;
+
+pub use moves::{MovePlan, MoveProgress, MoveStage, PlannedMove};
+pub use record::{
+    AbortMode, JobDefaults, JobOutcome, LoggedJob, WorkflowControl, WorkflowEvent, WorkflowJob,
+    WorkflowLogEntry, WorkflowProblem, WorkflowRecord, WorkflowStatus, WorkflowSummary,
+};
+pub use spec::{WorkflowKind, WorkflowProgress, WorkflowSpec};

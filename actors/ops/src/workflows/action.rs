@@ -1,0 +1,103 @@
+//! The input and the output of the step functions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use gantry_engine::query::ObservedState;
+use gantry_engine::state::{ClusterState, WorkflowStep, WorkflowStop};
+use gantry_model::ids::NodeUuid;
+use gantry_model::messages::RaftMembers;
+use gantry_model::units::{Millis, Timestamp};
+use gantry_model::workflows::{WorkflowEvent, WorkflowRecord};
+use uuid::Uuid;
+
+/// How long to wait if only a change of the record can help. Such a change ends the wait early, so
+/// this merely bounds the delay after a missed one.
+pub(super) const IDLE_WAIT: Millis = Millis(10_000);
+
+/// The interval at which a workflow looks at nodes that it waits for. A lower value loads them; a
+/// higher one delays every step.
+pub(super) const POLL_INTERVAL: Millis = Millis(1_000);
+
+/// How long machines may take to boot, as in Ganeti.
+pub(super) const BOOT_TIMEOUT: Millis = Millis(15 * 60 * 1_000);
+
+/// Everything that a step may depend on, apart from the workflow's record.
+#[derive(Clone, Debug, Default)]
+pub struct StepInput {
+    pub state: ClusterState,
+    pub observed: Arc<ObservedState>,
+    pub members: RaftMembers,
+    pub now: Timestamp,
+    /// A new random id for each call.
+    pub random: Uuid,
+    /// The answer, if the previous call for the same record has asked a question.
+    pub answer: Option<Answer>,
+}
+
+impl StepInput {
+    /// Whether `timeout` has passed since `since`, and since the workflow was last resumed.
+    pub(super) fn is_late(
+        &self,
+        record: &WorkflowRecord,
+        since: Timestamp,
+        timeout: Millis,
+    ) -> bool {
+        since.max(record.resumed).has_passed(timeout, self.now)
+    }
+}
+
+/// What the master does next for a workflow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Decide again after this time, or as soon as the record changes.
+    Wait(Millis),
+    /// Decide again with the answer. Every question is safe to repeat.
+    Ask(Question),
+    /// Write the step to the log.
+    Commit(Box<WorkflowStep>),
+}
+
+impl Action {
+    pub(super) fn commit(step: WorkflowStep) -> Self {
+        Self::Commit(Box::new(step))
+    }
+
+    /// Commits `step`, which also pauses or ends the workflow.
+    pub(super) fn stop(step: WorkflowStep, stop: WorkflowStop) -> Self {
+        Self::commit(WorkflowStep { stop: Some(stop), ..step })
+    }
+
+    /// Logs `text` unless it is the last line already, and otherwise returns `then`.
+    pub(super) fn announce(record: &WorkflowRecord, text: String, then: Self) -> Self {
+        let event = WorkflowEvent::Message(text);
+        if record.log.last().is_some_and(|last| last.event == event) {
+            return then;
+        }
+        Self::commit(WorkflowStep { events: vec![event], ..WorkflowStep::default() })
+    }
+
+    /// Waits for the jobs of the last step. Returns `None` if all of them have ended.
+    pub(super) fn wait_for_jobs(record: &WorkflowRecord) -> Option<Self> {
+        let job = record.jobs.iter().find(|job| job.outcome.is_none())?;
+        let wait = Self::Wait(IDLE_WAIT);
+        if record.abort.is_none() {
+            return Some(wait);
+        }
+        Some(Self::announce(record, format!("Waiting for job {} to end", job.id), wait))
+    }
+}
+
+/// Something that the master must find out or do outside the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// Which of these nodes answer?
+    Ping(Vec<NodeUuid>),
+}
+
+/// The answer to the [`Question`] of the same name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// The nodes that have answered.
+    Ping(BTreeSet<NodeUuid>),
+}

@@ -1,0 +1,64 @@
+//! The rules that hold for all workflows, and the choice of the step function.
+
+use gantry_engine::state::{ClusterState, WorkflowStep, WorkflowStop};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::units::Millis;
+use gantry_model::workflows::{
+    WorkflowProblem, WorkflowProgress, WorkflowRecord, WorkflowSpec, WorkflowStatus,
+};
+
+use super::action::{Action, IDLE_WAIT, POLL_INTERVAL, StepInput};
+use super::moves;
+
+/// How long a client can still claim a workflow whose start was not answered. This is longer than a
+/// client retries. With a higher value, a workflow that its user has given up on blocks others.
+const UNANSWERED_TIMEOUT: Millis = Millis(120_000);
+
+/// Checks that a workflow can start now.
+///
+/// # Errors
+/// `WrongInput` or `UnknownEntity` if the specification is invalid, `QueueDrained`, and
+/// `WrongState` if it conflicts with another workflow or does not fit the cluster.
+pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
+    if is_drained(state) {
+        let text = "`gnt-cluster queue undrain` opens it again";
+        return Err(Fault::new(FaultCode::QueueDrained, text));
+    }
+    state.check_workflow_conflicts(spec)?;
+    match spec {
+        WorkflowSpec::Moves(plan) => moves::check(plan, state),
+    }
+}
+
+/// Decides what to do next for a workflow that is neither paused nor finished.
+#[must_use]
+pub fn step(record: &WorkflowRecord, input: &StepInput) -> Action {
+    if record.status == WorkflowStatus::Starting {
+        return wait_for_acknowledgement(record, input);
+    }
+    let action = match (record.spec.as_ref(), &record.progress) {
+        (WorkflowSpec::Moves(plan), WorkflowProgress::Moves(progress)) => {
+            moves::step(record, plan, progress, input)
+        }
+    };
+    if is_drained(&input.state) && matches!(&action, Action::Commit(step) if !step.jobs.is_empty())
+    {
+        let text = "Waiting for `gnt-cluster queue undrain`".to_owned();
+        return Action::announce(record, text, Action::Wait(POLL_INTERVAL));
+    }
+    action
+}
+
+/// A master that has lost its majority may commit a start long after the client has given up. Such
+/// a workflow must not run.
+fn wait_for_acknowledgement(record: &WorkflowRecord, input: &StepInput) -> Action {
+    if !record.started.has_passed(UNANSWERED_TIMEOUT, input.now) {
+        return Action::Wait(IDLE_WAIT);
+    }
+    let problem = WorkflowProblem::new("it did not start: its client never got its number");
+    Action::stop(WorkflowStep::default(), WorkflowStop::Failed(problem))
+}
+
+fn is_drained(state: &ClusterState) -> bool {
+    state.cluster.as_ref().is_some_and(|cluster| cluster.settings.queue_drained)
+}

@@ -1,0 +1,61 @@
+//! Describes failed jobs and the state of nodes for the users of workflows.
+
+use gantry_engine::state::{ClusterState, WorkflowStep};
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::{OobCommand, OobOutcome, Operation as _};
+use gantry_model::workflows::{WorkflowJob, WorkflowProblem, WorkflowRecord};
+
+use crate::format_names;
+
+/// Joins names for a message, sorted and truncated.
+pub(super) fn join_names(names: impl IntoIterator<Item = impl ToString>) -> String {
+    format_names(names).unwrap_or_default()
+}
+
+/// Describes the first failed job of the last step. Returns `None` if no job has failed.
+pub(super) fn find_job_failure(record: &WorkflowRecord) -> Option<WorkflowProblem> {
+    let mut failed = record.jobs.iter().filter_map(|job| Some((job, job.error()?)));
+    let (job, error) = failed.next()?;
+    let mut text = format!("job {} for {} has failed: {error}", job.id, job.subject);
+    let n_others = failed.count();
+    if n_others > 0 {
+        text.push_str(&format!("; {n_others} other job(s) have failed too"));
+    }
+    Some(WorkflowProblem::new(text).hint(format!("for details, run `gantry job info {}`", job.id)))
+}
+
+/// The nodes whose power a job has switched. Its last opcode must be an [`OobCommand`], which
+/// succeeds even if the out-of-band program fails.
+pub(super) fn switched_nodes(job: &WorkflowJob) -> Vec<NodeName> {
+    let Some(outcome) = &job.outcome else { return Vec::new() };
+    let reports = OobCommand::decode_result(&outcome.result).ok().flatten().unwrap_or_default();
+    let done = reports.into_iter().filter(|report| matches!(report.outcome, OobOutcome::Done(_)));
+    done.map(|report| report.node).collect()
+}
+
+/// Logs in which state a workflow leaves these nodes.
+pub(super) fn report_nodes<'a>(
+    step: &mut WorkflowStep,
+    state: &ClusterState,
+    names: impl IntoIterator<Item = &'a NodeName>,
+) {
+    let mut in_service = Vec::new();
+    let mut offline = Vec::new();
+    let mut switched_off = Vec::new();
+    for node in names.into_iter().filter_map(|name| state.node_by_name(name)) {
+        if !node.powered {
+            switched_off.push(&node.name);
+        } else if node.offline {
+            offline.push(&node.name);
+        } else {
+            in_service.push(&node.name);
+        }
+    }
+    let groups =
+        [("in service", in_service), ("marked offline", offline), ("switched off", switched_off)];
+    for (condition, names) in groups {
+        if let Some(names) = format_names(names) {
+            step.say(format!("These nodes are {condition}: {names}"));
+        }
+    }
+}

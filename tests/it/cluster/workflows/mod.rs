@@ -1,0 +1,4 @@
+//! Tests of the workflows that the master drives.
+
+mod fixture;
+mod moves;
