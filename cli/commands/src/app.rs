@@ -35,6 +35,7 @@ use crate::top::{
     uninstall,
 };
 use crate::usage_list::format_usage_list;
+use crate::workflow::WorkflowCommand;
 
 /// The subcommand that contains the placement tools.
 const PLACEMENT: &str = "placement";
@@ -63,6 +64,9 @@ pub(crate) enum GantryCommand {
     /// Manage jobs
     #[command(subcommand)]
     Job(JobCommand),
+    /// Watch and control long operations, such as maintenance and balancing
+    #[command(subcommand)]
+    Workflow(WorkflowCommand),
     /// Manage rules that pause, reject or limit jobs
     #[command(subcommand)]
     Filter(FilterCommand),
@@ -131,6 +135,7 @@ impl GantryCommand {
             Self::Storage(command) => command.run(ctx).await,
             Self::Instance(command) => command.run(ctx).await,
             Self::Job(command) => command.run(ctx).await,
+            Self::Workflow(command) => command.run(ctx).await,
             Self::Debug(command) => command.run(ctx).await,
             Self::Lvmstrap(command) => command.run(ctx).await,
             Self::Ovf(command) => crate::ovf::run(ctx, command).await,
@@ -182,6 +187,7 @@ impl GantryCommand {
             Self::Storage(_) => "storage",
             Self::Instance(_) => "instance",
             Self::Job(_) => "job",
+            Self::Workflow(_) => "workflow",
             Self::Debug(_) => "debug",
             Self::Lvmstrap(_) => "lvmstrap",
             Self::Ovf(_) => "ovf",

@@ -35,6 +35,7 @@ mod storage;
 mod tags;
 mod top;
 mod usage_list;
+mod workflow;
 
 pub use app::build_command;
 pub use gantry_framework::context::{

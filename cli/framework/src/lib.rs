@@ -22,3 +22,4 @@ pub mod spelling;
 pub mod suggest;
 pub mod target_nodes;
 pub mod terminal;
+pub mod workflows;

@@ -236,6 +236,10 @@ async fn query_names(client: &Client, value_name: &str, noun: &str) -> Option<Ve
             let unfinished = jobs.iter().filter(|job| !job.status.is_final());
             return Some(unfinished.map(|job| job.id.to_string()).collect());
         }
+        "WORKFLOW" => {
+            let workflows = client.list_workflows().await.ok()?;
+            return Some(workflows.iter().map(|workflow| workflow.id.to_string()).collect());
+        }
         "TAG" | "TAGS" => {
             let mut tags = column(Resource::Instance, "tags").await.unwrap_or_default();
             tags.extend(column(Resource::Node, "tags").await.unwrap_or_default());

@@ -20,7 +20,7 @@ use gantry_model::messages::{
     PriorityOutcome, PutFile, QueryActorTree, QueryCertificates, QueryCluster, QueryEvents,
     QueryFields, QueryFlight, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryTable,
     ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WaitReason,
-    WriteConsole, local_path,
+    WriteConsole, local_path, workflows_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceCreate, JobStatus, NewJob, OpCode, OpRequest};
@@ -37,6 +37,7 @@ use crate::fake_diagnostics::{
     actor_tree, answer_local_request, cancel, certificates, flight_records, links, state_chunk,
 };
 use crate::fake_tables::{WEB1, cluster, instances, nodes, select, without_fields};
+use crate::fake_workflows::FakeWorkflows;
 use crate::harness::NOW;
 use crate::power::oob_result;
 
@@ -105,6 +106,7 @@ struct State {
     /// `QueryCluster` requests.
     unbalanced_queries: Option<usize>,
     unknown_fields: &'static [&'static str],
+    workflows: FakeWorkflows,
 }
 
 fn instance_name(text: &str) -> InstanceName {
@@ -281,6 +283,11 @@ impl FakeCluster {
         self.0.lock().opcodes.clone()
     }
 
+    /// Inspects or changes the scripted workflows.
+    pub(crate) fn with_workflows<T>(&self, access: impl FnOnce(&mut FakeWorkflows) -> T) -> T {
+        access(&mut self.0.lock().workflows)
+    }
+
     pub(crate) fn token_request(&self) -> Option<TokenIssue> {
         self.0.lock().token_request.clone()
     }
@@ -362,6 +369,9 @@ impl FakeCluster {
         let path = envelope.to.as_str();
         if let Some(failure) = state.failure {
             return Some(failure.answer(envelope));
+        }
+        if envelope.to == workflows_path() {
+            return state.workflows.answer(envelope);
         }
         if envelope.to == local_path() {
             let State { has_master, console, console_input, .. } = &mut *state;
