@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use clap::ValueHint;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
+use gantry_framework::workflows::{job_defaults, run_workflow};
+use gantry_model::oob::OobAction;
+use gantry_model::workflows::WorkflowSpec;
 use gantry_placement::cluster::{Cluster, PrepareOptions};
 use gantry_placement::index::NodeIdx;
 use gantry_placement::squeeze::{
@@ -19,6 +22,7 @@ use super::arguments::VerbosityArgs;
 use super::commands::{Job, format_move, format_script, group_into_job_sets, write_commands};
 use super::source::{SourceArgs, build_cluster};
 use crate::dump::save;
+use crate::move_plan::{build_plan, parse_node_names};
 use crate::output::{error, print_line, reject_arguments};
 
 /// Find out which nodes can be switched off to save power, or must be switched on
@@ -47,7 +51,7 @@ pub struct Args {
     /// Save the cluster to FILE.original and FILE.squeezed
     #[arg(short = 'S', long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     save: Option<PathBuf>,
-    /// Carry out the changes
+    /// Carry out the changes, as a workflow that continues after Ctrl-C
     #[arg(short = 'X', long)]
     exec: bool,
     #[command(flatten)]
@@ -91,7 +95,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         if verbosity > 1 && !is_enough {
             print_line(ctx, "Onlining all nodes will not yield enough capacity")?;
         }
-        return result.finish(ctx, &args, &commands, Some(&squeezed));
+        result.finish(ctx, &args, &commands, Some(&squeezed))?;
+        return execute(ctx, &args, &cluster, &squeezed, OobAction::PowerOn).await;
     }
     let nodes = select_nodes_to_offline(&cluster, &layout, &target);
     if nodes.is_empty() {
@@ -104,7 +109,30 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let commands = power_off_script(&cluster, &squeezed);
     let result = ActionTexts { title: "'Nodes to offline'", when: "after hsqueeze run" };
     result.print(ctx, &args, &names(&nodes))?;
-    result.finish(ctx, &args, &commands, Some(&squeezed))
+    result.finish(ctx, &args, &commands, Some(&squeezed))?;
+    execute(ctx, &args, &cluster, &squeezed, OobAction::PowerOff).await
+}
+
+/// With `-X`, starts the workflow that switches the nodes and moves the instances, and watches it.
+async fn execute(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    cluster: &Cluster,
+    squeezed: &SqueezeResult,
+    action: OobAction,
+) -> Result<(), CommandError> {
+    if !args.exec || (squeezed.nodes.is_empty() && squeezed.steps.is_empty()) {
+        return Ok(());
+    }
+    let mut plan = build_plan(cluster, &build_job_sets(cluster, squeezed))?;
+    let nodes = parse_node_names(cluster, squeezed.nodes.iter().copied())?;
+    if action == OobAction::PowerOn {
+        plan.power_on = nodes;
+    } else {
+        plan.power_off = nodes;
+    }
+    let defaults = job_defaults(ctx);
+    run_workflow(ctx, WorkflowSpec::Moves(plan), defaults).await
 }
 
 /// The texts that describe the chosen action.
@@ -138,7 +166,7 @@ impl ActionTexts {
         squeezed: Option<&SqueezeResult>,
     ) -> Result<(), CommandError> {
         write_commands(ctx, args.print_commands.as_deref(), "Commands to run:", commands)?;
-        if args.exec {
+        if args.exec && !args.source.is_local() {
             return Err(error("hsqueeze: Execution of commands possible only on LUXI"));
         }
         if let Some(SqueezeResult { cluster, layout, .. }) = squeezed
@@ -161,13 +189,17 @@ fn short_names(cluster: &Cluster, nodes: &[NodeIdx]) -> Vec<String> {
     nodes.iter().map(short).collect()
 }
 
-fn moves_script(cluster: &Cluster, squeezed: &SqueezeResult) -> String {
+fn build_job_sets(cluster: &Cluster, squeezed: &SqueezeResult) -> Vec<Vec<Job>> {
     let suffix = cluster.common_suffix();
     let job = |step: &gantry_placement::balance::Step| {
         let name = &cluster.description.instance(step.instance).name;
         Job { step: *step, commands: format_move(cluster, step, name, &suffix).1 }
     };
-    format_script(&group_into_job_sets(squeezed.steps.iter().map(job).collect()))
+    group_into_job_sets(squeezed.steps.iter().map(job).collect())
+}
+
+fn moves_script(cluster: &Cluster, squeezed: &SqueezeResult) -> String {
+    format_script(&build_job_sets(cluster, squeezed))
 }
 
 fn power_off_script(cluster: &Cluster, squeezed: &SqueezeResult) -> String {

@@ -23,6 +23,7 @@ mod http;
 mod keys;
 mod local_cluster;
 mod monitoring;
+mod move_plan;
 mod output;
 mod reboot_planner;
 mod source;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use clap::{ValueEnum as _, ValueHint};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::options::{OpOptions, Priority};
+use gantry_framework::options::Priority;
 use gantry_placement::balance::BalanceOptions;
 use gantry_placement::cluster::{Cluster, Layout, PrepareOptions};
 use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
@@ -87,7 +87,7 @@ pub struct Args {
     uses: UtilisationArgs,
     #[command(flatten)]
     monitoring: MonitoringArgs,
-    /// Carry out the moves
+    /// Carry out the moves, as a workflow that continues after Ctrl-C
     #[arg(short = 'X', long)]
     exec: bool,
     /// Print or carry out only the first set of jobs
@@ -338,6 +338,5 @@ async fn balance(
         return ctx.warn("Nothing was carried out: the search was interrupted.");
     }
     let priority = args.priority.unwrap_or(Priority::Normal).number();
-    let options = OpOptions { dry_run: false, priority };
-    exec::execute_job_sets(ctx, &options, &cluster, &sets).await
+    exec::execute_job_sets(ctx, priority, &cluster, &sets).await
 }

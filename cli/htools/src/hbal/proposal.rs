@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::local_cluster::query_description_with;
+use crate::move_plan::build_opcodes;
 use crate::output::error;
 
 /// The time after which the search returns the best moves so far, because a client is waiting.
@@ -48,7 +49,7 @@ fn move_to_json(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
         "from": names(step.from),
         "to": names(step.to),
         "score": step.score,
-        "ops": Value::from_iter(super::exec::build_opcodes(cluster, step)?.into_iter().map(fields)),
+        "ops": Value::from_iter(build_opcodes(cluster, step)?.into_iter().map(fields)),
     }))
 }
 
