@@ -38,4 +38,6 @@ pub use console::{CONSOLE_RING_BYTES, ConsoleRing};
 pub use failpoints::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};
 pub use machine::{FixedMachine, Machine, ThisMachine};
 pub use master_ip::MasterAddress;
-pub use scripts::{FakeScripts, RestrictedCommandError, Script, ScriptDirectories, Scripts};
+pub use scripts::{
+    FakeRuns, FakeScripts, RestrictedCommandError, Script, ScriptDirectories, Scripts,
+};

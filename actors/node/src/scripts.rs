@@ -3,6 +3,7 @@
 //!
 //! The callers decide when they run, what input they get and what their failure means.
 
+mod fake_runs;
 pub(crate) mod os_definitions;
 
 use std::collections::BTreeMap;
@@ -18,11 +19,14 @@ use gantry_host::{
     Command, CommandError, CommandRunner, ExitStatus, Output, RealRunner, may_execute,
 };
 use gantry_model::config::os::OsDefinition;
+use gantry_model::messages::{RunOnce, RunProgress};
 use gantry_model::search_paths::{
     DEFAULT_STATE_DIR, HOOKS_SEARCH_PATH, IALLOCATOR_SEARCH_PATH, OS_SEARCH_PATH,
     RESTRICTED_SEARCH_PATH, is_program_name,
 };
 use parking_lot::{Mutex, MutexGuard};
+
+pub use self::fake_runs::FakeRuns;
 
 /// The hooks directory in the state directory, for a daemon with a non-default state directory.
 const HOOKS_SUBDIR: &str = "hooks";
@@ -76,6 +80,11 @@ pub trait Scripts: Send + Sync + 'static {
     /// The OS definitions, in the order of the search path. Called on a blocking thread.
     fn os_definitions(&self) -> Vec<OsDefinition> {
         Vec::new()
+    }
+
+    /// Handles a maintenance command on a machine without a shell. `None` on a real machine.
+    fn simulate_run(&self, _request: &RunOnce) -> Option<RunProgress> {
+        None
     }
 
     /// Runs a script and waits for it to exit.
@@ -166,6 +175,7 @@ struct FakeRecord {
     /// Keyed by directory and name. The value is the output of a script that fails.
     scripts: BTreeMap<(String, String), Option<String>>,
     runs: Vec<Command>,
+    maintenance: FakeRuns,
 }
 
 /// How long a fake script runs.
@@ -184,12 +194,22 @@ impl FakeScripts {
         self.record().runs.clone()
     }
 
+    /// The commands that workflows have run on the machine.
+    #[must_use]
+    pub fn maintenance_runs(&self) -> FakeRuns {
+        self.record().maintenance.clone()
+    }
+
     fn record(&self) -> MutexGuard<'_, FakeRecord> {
         self.0.lock()
     }
 }
 
 impl Scripts for FakeScripts {
+    fn simulate_run(&self, request: &RunOnce) -> Option<RunProgress> {
+        Some(self.maintenance_runs().run_once(request))
+    }
+
     fn find(&self, directory: &str) -> Vec<Script> {
         let record = self.record();
         let matching = record.scripts.keys().filter(|(dir, _)| dir == directory);

@@ -55,6 +55,9 @@ impl Handler<RunOnce> for NodeActor {
         reply: Reply<Result<RunProgress, Fault>>,
         ctx: &mut Context<Self>,
     ) {
+        if let Some(progress) = self.env.scripts.simulate_run(&request) {
+            return reply.send(Ok(progress));
+        }
         let env = Arc::clone(&self.env);
         let lock = Arc::clone(&self.run_once_lock);
         let run = async move {
