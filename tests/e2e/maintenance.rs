@@ -25,6 +25,7 @@ fn assert_restored(cluster: &Cluster) {
         cluster.run_line("instance list --no-headers --separator=: -o name,pnode,status");
     assert_eq!(instances, "local:node2.t:running\nshared:node2.t:running\n");
     assert_eq!(cluster.gantry(&["cluster", "search-tags", "gantry:"]).stdout, "");
+    assert!(!cluster.run_line("node list --no-headers -o in_maintenance").contains('Y'));
 }
 
 #[test]
@@ -75,13 +76,11 @@ fn a_command_runs_once_although_its_client_and_its_daemon_are_killed() {
     cluster.kill(2);
     cluster.start(2);
     cluster.wait_for_reports();
-    let aborted = cluster.gantry(&["cluster", "maintain", "--abort"]);
-    assert!(aborted.failure(1).contains("the command has not ended"), "{aborted}");
     cluster.run_line("instance add -t diskless -B memory=32 --no-nics -o noop new");
     assert_eq!(cluster.run_line("instance list --no-headers -o pnode new").trim(), "node1.t");
     cluster.run_line("instance remove -f new");
     std::fs::write(go, "").expect("written");
-    cluster.gantry(&maintain_args(&command)).success();
+    cluster.run_line("workflow watch 1");
     assert_eq!(std::fs::read_to_string(log).expect("written"), "node2.t\nnode1.t\n");
     assert_restored(&cluster);
 }
@@ -100,13 +99,14 @@ fn two_clients_at_once_run_the_command_once() {
     let args = ["cluster", "maintain", "-f", "-n", "node2.t", "--", &command];
     let clients = [cluster.spawn(1, &args), cluster.spawn(1, &args)];
     eventually("both wait for the command", || {
+        let is_waiting = |stdout: &str| stdout.contains("Running") || stdout.contains("Continuing");
         clients
             .iter()
-            .all(|client| client.stdout().contains("Running") || !client.stderr().is_empty())
+            .all(|client| is_waiting(&client.stdout()) || !client.stderr().is_empty())
             .then_some(())
     });
     std::fs::write(go, "").expect("written");
-    // One client may fail because the other has already removed the tags.
+    // One client may fail because the other has started the workflow at the same moment.
     drop(clients.map(|client| client.wait()));
     assert_eq!(std::fs::read_to_string(log).expect("written"), "ran\n");
 }

@@ -248,7 +248,7 @@ fn hbal_copies_disks_to_an_empty_node() {
 #[test]
 fn burnin_leaves_out_a_node_in_maintenance() {
     let cluster = Cluster::with_one_node();
-    cluster.run_line("node add-tags node1.t gantry:maintain:out");
+    cluster.gantry(&["cluster", "maintain", "-f", "false"]).failure(1);
     let refused = cluster.gantry(&["cluster", "burnin", "-t", "fake", "-o", "noop", "new"]);
     assert!(refused.failure(1).contains("needs 1 node(s) that take instances"), "{refused}");
 }

@@ -168,6 +168,12 @@ impl SecretName {
         Self(format!("submission/{submission}/{job}/{op}"))
     }
 
+    /// The name of the command lines of the workflow that this request has started.
+    #[must_use]
+    pub fn workflow_commands(request: RequestId) -> Self {
+        Self(format!("workflow/{request}"))
+    }
+
     /// The name of the S3 credentials that were submitted with the repository key of this name.
     /// They are a separate secret, so that replacing one of the two erases its old value.
     #[must_use]

@@ -1,9 +1,12 @@
 //! Starts workflows and prints their progress. The workflow does not depend on this process.
 
+use std::time::Duration;
+
 use futures_util::FutureExt as _;
 use gantry_model::errors::FaultCode;
-use gantry_model::ids::WorkflowId;
-use gantry_model::messages::JOB_WAIT_MAX;
+use gantry_model::ids::{NodeUuid, WorkflowId};
+use gantry_model::messages::{JOB_WAIT_MAX, RunOnce, RunProgress, RunState};
+use gantry_model::names::NodeName;
 use gantry_model::workflows::{
     AbortMode, JobDefaults, LoggedJob, WorkflowEvent, WorkflowKind, WorkflowSpec, WorkflowStatus,
     WorkflowSummary,
@@ -14,6 +17,11 @@ use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::jobs::finish_batch;
 use crate::options::SubmitArgs;
+use crate::target_nodes::show_output;
+
+/// How long a node may take to return the output of a command. It may be rebooting already, and a
+/// higher value would then delay the following lines.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason trail and debug level of this command, for the jobs of a workflow.
 #[must_use]
@@ -176,6 +184,9 @@ impl Follower {
             WorkflowEvent::Warning(text) => ctx.warn(&text),
             WorkflowEvent::Jobs(jobs) if shows_jobs(kind) => self.follow_jobs(ctx, jobs).await,
             WorkflowEvent::Jobs(_) => Ok(()),
+            WorkflowEvent::CommandEnded { node, name, run } => {
+                show_command_output(ctx, node, &name, &RunOnce { run, shell: None }).await
+            }
         }
     }
 
@@ -196,6 +207,25 @@ impl Follower {
         all.extend(batch["jobs"].as_array().cloned().unwrap_or_default());
         self.document["jobs"] = Value::Array(all);
         Ok(())
+    }
+}
+
+/// Fetches the output of a command from its node, which gives it only to administrators.
+async fn show_command_output(
+    ctx: &mut Context<'_>,
+    node: NodeUuid,
+    name: &NodeName,
+    query: &RunOnce,
+) -> Result<(), CommandError> {
+    let client = ctx.client().await?;
+    match tokio::time::timeout(OUTPUT_TIMEOUT, client.run_once(node, query)).await {
+        Ok(Ok(RunProgress { state: RunState::Ended(result), .. })) => {
+            show_output(ctx, name, &result.output, true)
+        }
+        _ => ctx.warn(&format!(
+            "{name}: the output cannot be fetched; it is in runs/{} in that node's state directory",
+            query.run
+        )),
     }
 }
 

@@ -25,7 +25,6 @@ mod local_cluster;
 mod monitoring;
 mod move_plan;
 mod output;
-mod reboot_planner;
 mod source;
 mod space_report;
 mod tables;
@@ -37,7 +36,6 @@ pub use getopt::rewrite_short_options;
 pub use hbal::propose_moves;
 pub use http::get as http_get;
 pub use local_cluster::wait_for_node_reports;
-pub use reboot_planner::RebootPlanner;
 
 /// Tools that look at where instances are.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use gantry_client::Client;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_model::config::{DiskTemplate, Node};
+use gantry_model::config::DiskTemplate;
 use gantry_model::messages::ClusterInfo;
 use gantry_model::query::{Cell, Resource, Table};
 use gantry_placement::description::Description;
@@ -19,11 +19,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::output::error;
 
-const NODE_FIELDS: [&str; 17] = [
+const NODE_FIELDS: [&str; 18] = [
     "name",
     "group.uuid",
     "offline",
     "drained",
+    "in_maintenance",
     "vm_capable",
     "witness",
     "mtotal",
@@ -179,8 +180,7 @@ fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
     if is_unresponsive {
         node.insert("offline".to_owned(), json!(true));
     }
-    let tags = node.get("tags").and_then(Value::as_array);
-    if tags.is_some_and(|tags| tags.contains(&json!(Node::IN_MAINTENANCE))) {
+    if node.get("in_maintenance") == Some(&json!(true)) {
         node.insert("drained".to_owned(), json!(true));
     }
     if is_null(node, "mnode") {

@@ -150,11 +150,14 @@ fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [MessageEntry; 8] {
 
 fn workflow_messages() -> Vec<MessageEntry> {
     use gantry_model::messages::{
-        ControlWorkflow, ListWorkflows, QueryWorkflow, StartWorkflow, WaitWorkflow, workflows_path,
+        ContinueWorkflow, ControlWorkflow, ListWorkflows, PreviewWorkflow, QueryWorkflow,
+        StartWorkflow, WaitWorkflow, workflows_path,
     };
     let to = workflows_path();
     vec![
         entry::<StartWorkflow>(&to),
+        entry::<PreviewWorkflow>(&to),
+        entry::<ContinueWorkflow>(&to),
         entry::<ControlWorkflow>(&to),
         entry::<ListWorkflows>(&to),
         entry::<QueryWorkflow>(&to),

@@ -5,12 +5,13 @@ use std::time::Duration;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{Serial, WorkflowId};
 use gantry_model::messages::{
-    ControlWorkflow, JOB_WAIT_MAX, ListWorkflows, QueryWorkflow, StartWorkflow, WaitWorkflow,
-    WorkflowUpdate, workflows_path,
+    ContinueWorkflow, ControlWorkflow, JOB_WAIT_MAX, ListWorkflows, PreviewWorkflow, QueryWorkflow,
+    StartWorkflow, WaitWorkflow, WorkflowUpdate, workflows_path,
 };
 use gantry_model::units::Millis;
 use gantry_model::workflows::{
-    AbortMode, JobDefaults, WorkflowControl, WorkflowRecord, WorkflowSpec, WorkflowSummary,
+    AbortMode, JobDefaults, RollingSpec, WorkflowControl, WorkflowPreview, WorkflowRecord,
+    WorkflowSpec, WorkflowSummary,
 };
 use gantry_wire::{Message, RequestId};
 
@@ -30,7 +31,53 @@ impl Client {
         job_defaults: JobDefaults,
     ) -> Result<WorkflowId, ClientError> {
         let request = self.next_request_id();
-        self.change_workflows(request, &StartWorkflow { request, spec, job_defaults }).await
+        let message = StartWorkflow { request, spec, job_defaults, commands: Vec::new() };
+        self.change_workflows(request, &message).await
+    }
+
+    /// Starts a rolling maintenance or upgrade. `commands` has one line for `/bin/sh` for each of
+    /// its steps. The cluster stores them sealed until the workflow ends.
+    ///
+    /// # Errors
+    /// As [`Client::start_workflow`] and [`Client::preview_workflow`].
+    pub async fn start_rolling_workflow(
+        &self,
+        spec: RollingSpec,
+        commands: Vec<String>,
+        job_defaults: JobDefaults,
+    ) -> Result<WorkflowId, ClientError> {
+        let request = self.next_request_id();
+        let spec = WorkflowSpec::Rolling(spec);
+        let message = StartWorkflow { request, spec, job_defaults, commands };
+        self.change_workflows(request, &message).await
+    }
+
+    /// Resumes a rolling maintenance or upgrade with other options, such as a longer timeout.
+    ///
+    /// # Errors
+    /// [`ClientError::Fault`] if it has ended, has other commands, or is unfinished on a node that
+    /// `spec` lacks. [`ClientError::GaveUp`] if there is no reply.
+    pub async fn continue_rolling_workflow(
+        &self,
+        workflow: WorkflowId,
+        spec: RollingSpec,
+        commands: Vec<String>,
+    ) -> Result<(), ClientError> {
+        let request = self.next_request_id();
+        let message = ContinueWorkflow { request, workflow, spec, commands };
+        self.change_workflows(request, &message).await
+    }
+
+    /// Returns what a workflow would do, without starting it.
+    ///
+    /// # Errors
+    /// [`ClientError::Fault`] if it would stop at once, for example because the cluster is not
+    /// healthy, and [`ClientError::GaveUp`] if there is no reply.
+    pub async fn preview_workflow(
+        &self,
+        spec: WorkflowSpec,
+    ) -> Result<WorkflowPreview, ClientError> {
+        self.read(&workflows_path(), &PreviewWorkflow { spec }).await
     }
 
     /// Lists the unfinished and the recently finished workflows, oldest first.

@@ -24,6 +24,7 @@ mod tags;
 pub use filter::{CompareAs, CompiledFilter, FilterField};
 pub use instance::{
     InstanceProblems, console_info, disconnected_instances, down_instances, instance_problems,
+    instance_status,
 };
 pub use instances_by_node::InstancesByNode;
 pub use nice_sort::nice_key;

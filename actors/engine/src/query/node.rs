@@ -164,6 +164,13 @@ const CONFIG_COLUMNS: &[Column<Node>] = &[
         flag(node.offline)
     }),
     column!("drained", "Drained", Bool, "Whether node is drained", |_, _, node| flag(node.drained)),
+    column!(
+        "in_maintenance",
+        "InMaintenance",
+        Bool,
+        "Whether a rolling maintenance or upgrade is working on the node",
+        |_, _, node| flag(node.in_maintenance)
+    ),
     column!("vm_capable", "VMCapable", Bool, "Whether node can host instances", |_, _, node| {
         flag(node.vm_capable)
     }),

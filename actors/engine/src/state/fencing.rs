@@ -245,7 +245,7 @@ impl PollResult<'_> {
     fn can_host(&self, node: NodeUuid) -> bool {
         let is_reachable = self.answered.contains(&node) || self.state.master == Some(node);
         // A node in maintenance may be rebooted at any moment.
-        let is_usable = |node: &Node| !node.offline && node.vm_capable && !node.is_in_maintenance();
+        let is_usable = |node: &Node| !node.offline && node.vm_capable && !node.in_maintenance;
         is_reachable && self.state.nodes.get(&node).is_some_and(|node| is_usable(node))
     }
 

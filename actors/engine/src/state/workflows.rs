@@ -3,12 +3,15 @@
 //! A step and its jobs are one entry, which is only valid for the record that it was decided on.
 //! No job is therefore submitted twice or skipped, whichever master or actor takes the next step.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_model::config::trust::SealedSecret;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, Serial, WorkflowId};
 use gantry_model::levels::LEVEL_FIRST;
+use gantry_model::names::SecretName;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use gantry_model::reasons::Reason;
 use gantry_model::units::Timestamp;
@@ -55,6 +58,15 @@ pub enum WorkflowChange {
         request: RequestId,
         spec: Arc<WorkflowSpec>,
         job_defaults: JobDefaults,
+        /// The command lines of a rolling workflow. They are kept until it ends.
+        commands: Option<SealedSecret>,
+    },
+    /// Replaces the options of a workflow, and resumes it.
+    Continue {
+        workflow: WorkflowId,
+        #[cfg_attr(feature = "schema", schemars(with = "String"))]
+        request: RequestId,
+        spec: Arc<WorkflowSpec>,
     },
     /// Records that the client is about to receive the workflow's number, which lets it run.
     Acknowledge { workflow: WorkflowId },
@@ -164,9 +176,19 @@ impl ClusterState {
     ) -> Result<(), Fault> {
         let mut changed = self.clone();
         match change {
-            WorkflowChange::Start { request, spec, job_defaults } => {
+            WorkflowChange::Start { request, spec, job_defaults, commands } => {
                 if self.workflow_started_by(*request).is_none() {
                     changed.add_workflow(*request, spec, job_defaults, at)?;
+                    if let Some(sealed) = commands {
+                        let name = SecretName::workflow_commands(*request);
+                        changed.add_secrets(&BTreeMap::from([(name, sealed.clone())]))?;
+                    }
+                }
+            }
+            WorkflowChange::Continue { workflow, request, spec } => {
+                changed.control_workflow(*workflow, *request, WorkflowControl::Resume, at)?;
+                if let Some(record) = changed.workflows.get_mut(workflow) {
+                    Arc::make_mut(record).spec = Arc::clone(spec);
                 }
             }
             WorkflowChange::Acknowledge { workflow } => {
@@ -177,12 +199,7 @@ impl ClusterState {
                 }
             }
             WorkflowChange::Control { workflow, request, control } => {
-                let mut record = WorkflowRecord::clone(self.find_workflow(*workflow)?);
-                if record.last_control != Some(*request) {
-                    record.last_control = Some(*request);
-                    apply_control(&mut record, *control, at)?;
-                    changed.store_workflow(record);
-                }
+                changed.control_workflow(*workflow, *request, *control, at)?;
             }
             WorkflowChange::Step { workflow, serial, step } => {
                 let record = WorkflowRecord::clone(self.find_workflow(*workflow)?);
@@ -232,6 +249,22 @@ impl ClusterState {
         Ok(())
     }
 
+    fn control_workflow(
+        &mut self,
+        workflow: WorkflowId,
+        request: RequestId,
+        control: WorkflowControl,
+        at: Timestamp,
+    ) -> Result<(), Fault> {
+        let mut record = WorkflowRecord::clone(self.find_workflow(workflow)?);
+        if record.last_control != Some(request) {
+            record.last_control = Some(request);
+            apply_control(&mut record, control, at)?;
+            self.store_workflow(record);
+        }
+        Ok(())
+    }
+
     fn take_workflow_step(
         &mut self,
         mut record: WorkflowRecord,
@@ -259,6 +292,7 @@ impl ClusterState {
         }
         if record.status.is_final() {
             record.ended = Some(at);
+            self.secrets.remove(&SecretName::workflow_commands(record.request));
             self.forget_old_workflows(record.spec.kind());
         }
         self.store_workflow(record);

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use gantry_model::ids::WorkflowId;
 use gantry_model::messages::{
-    ControlWorkflow, ListWorkflows, QueryWorkflow, StartWorkflow, WaitWorkflow,
+    ContinueWorkflow, ControlWorkflow, ListWorkflows, PreviewWorkflow, QueryWorkflow,
+    StartWorkflow, WaitWorkflow,
 };
 use gantry_runtime::{Actor, Context, LocalRef, Protocol};
 
@@ -24,11 +25,14 @@ pub(crate) struct WorkflowActor {
     driven: BTreeSet<WorkflowId>,
     /// The number of clients that wait for a change.
     pub(super) n_waiting: usize,
+    /// The number of previews that are being computed.
+    pub(super) n_previews: usize,
 }
 
 impl WorkflowActor {
     pub(crate) fn new(context: MasterContext, cluster: LocalRef<ClusterActor>) -> Self {
-        Self { driver: Driver { context, cluster }, driven: BTreeSet::new(), n_waiting: 0 }
+        let driver = Driver { context, cluster };
+        Self { driver, driven: BTreeSet::new(), n_waiting: 0, n_previews: 0 }
     }
 
     /// Starts a driver for each active workflow that has none.
@@ -58,6 +62,8 @@ impl Actor for WorkflowActor {
     fn protocol() -> Protocol<Self> {
         Protocol::new()
             .on::<StartWorkflow>()
+            .on::<PreviewWorkflow>()
+            .on::<ContinueWorkflow>()
             .on::<ControlWorkflow>()
             .on::<ListWorkflows>()
             .on::<QueryWorkflow>()

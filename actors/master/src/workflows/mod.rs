@@ -6,5 +6,6 @@ mod actor;
 mod driver;
 mod questions;
 mod requests;
+mod sealing;
 
 pub(crate) use actor::WorkflowActor;

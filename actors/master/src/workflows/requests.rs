@@ -7,22 +7,47 @@ use gantry_engine::state::{Command, WorkflowChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::WorkflowId;
 use gantry_model::messages::{
-    ControlWorkflow, JOB_WAIT_MAX, ListWorkflows, QueryWorkflow, StartWorkflow, WaitWorkflow,
-    WorkflowUpdate,
+    ContinueWorkflow, ControlWorkflow, JOB_WAIT_MAX, ListWorkflows, PreviewWorkflow, QueryWorkflow,
+    StartWorkflow, WaitWorkflow, WorkflowUpdate,
 };
+use gantry_model::names::SecretName;
 use gantry_model::opcodes::PRIORITIES_SUBMITTED;
-use gantry_model::workflows::{WorkflowLogEntry, WorkflowRecord, WorkflowSummary};
+use gantry_model::workflows::{
+    WorkflowLogEntry, WorkflowPreview, WorkflowRecord, WorkflowSpec, WorkflowSummary,
+};
+use gantry_ops::workflows::{
+    check, check_continuation, other_commands_fault, preview, preview_question,
+};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_wire::Message as _;
 
 use super::WorkflowActor;
 use super::driver::Driver;
+use super::sealing::{seal_commands, unseal_commands};
 use crate::context::MasterContext;
 use crate::requests::poll_until;
 
 /// Maximum number of waiting clients. Each looks at the state ten times a second, so a higher limit
 /// costs time on the thread of the master's actors.
 const WAITING_MAX: usize = 200;
+
+/// Maximum number of previews in progress. Each may verify the cluster and occupy a compute thread.
+const PREVIEWS_MAX: usize = 4;
+
+/// Checks that there is capacity for one more request. Readers get only half of `n_max`, which
+/// leaves the rest to those who may make changes.
+fn check_capacity(
+    ctx: &Context<WorkflowActor>,
+    n_in_use: usize,
+    n_max: usize,
+) -> Result<(), Fault> {
+    let may_operate = ctx.delivery().role().may(StartWorkflow::ACCESS);
+    let n_allowed = if may_operate { n_max } else { n_max / 2 };
+    if n_in_use < n_allowed {
+        return Ok(());
+    }
+    Err(Fault::new(FaultCode::NotStarted, "too many clients are asking about workflows"))
+}
 
 impl Handler<StartWorkflow> for WorkflowActor {
     fn handle(
@@ -57,16 +82,87 @@ impl Driver {
     }
 
     async fn add(&self, message: StartWorkflow) -> Result<(), Fault> {
-        let StartWorkflow { request, spec, job_defaults } = message;
+        let StartWorkflow { request, spec, job_defaults, commands } = message;
         if !PRIORITIES_SUBMITTED.contains(&job_defaults.priority) {
             let text = format!("priority {} is not one of -10, 0, 10", job_defaults.priority);
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
+        let n_steps = if let WorkflowSpec::Rolling(spec) = &spec { spec.steps.len() } else { 0 };
+        if commands.len() != n_steps {
+            let text = format!("the workflow needs {n_steps} command(s), not {}", commands.len());
+            return Err(Fault::new(FaultCode::WrongInput, text));
+        }
         let spec = Arc::new(spec);
         let state = self.context.verified_state()?;
-        gantry_ops::workflows::check(&spec, &state)?;
-        commit(&self.context, WorkflowChange::Start { request, spec, job_defaults }).await
+        check(&spec, &state)?;
+        let mut sealed = None;
+        if !commands.is_empty() {
+            // This refuses a maintenance that would have to pause at once.
+            self.preview(Arc::clone(&spec)).await?;
+            let name = SecretName::workflow_commands(request);
+            sealed = Some(seal_commands(&self.context, name, commands).await?);
+        }
+        let change = WorkflowChange::Start { request, spec, job_defaults, commands: sealed };
+        commit(&self.context, change).await
     }
+
+    async fn preview(&self, spec: Arc<WorkflowSpec>) -> Result<WorkflowPreview, Fault> {
+        let answer = match preview_question(&spec) {
+            Some(question) => Some(self.answer(question).await?),
+            None => None,
+        };
+        self.compute(answer, move |input| preview(&spec, input)).await?
+    }
+}
+
+impl Handler<PreviewWorkflow> for WorkflowActor {
+    fn handle(
+        &mut self,
+        message: PreviewWorkflow,
+        reply: Reply<Result<WorkflowPreview, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        if let Err(fault) = check_capacity(ctx, self.n_previews, PREVIEWS_MAX) {
+            return reply.send(Err(fault));
+        }
+        self.n_previews += 1;
+        let driver = self.driver.clone();
+        let computing = async move { driver.preview(Arc::new(message.spec)).await };
+        ctx.spawn_then(computing, |actor, computed, _| {
+            actor.n_previews -= 1;
+            reply.send(computed);
+        });
+    }
+}
+
+impl Handler<ContinueWorkflow> for WorkflowActor {
+    fn handle(
+        &mut self,
+        message: ContinueWorkflow,
+        reply: Reply<Result<(), Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let continuing = continue_workflow(self.driver.context.clone(), message);
+        ctx.spawn_then(continuing, |actor, continued, ctx| {
+            reply.send(continued);
+            actor.start_drivers(ctx);
+        });
+    }
+}
+
+async fn continue_workflow(context: MasterContext, message: ContinueWorkflow) -> Result<(), Fault> {
+    let ContinueWorkflow { request, workflow, spec, commands } = message;
+    let record = read_record(&context, workflow)?;
+    if record.last_control == Some(request) {
+        return Ok(());
+    }
+    check_continuation(&record, &spec, &context.state())?;
+    // The record has no digest of the commands, because readers could guess them with it.
+    if unseal_commands(&context, SecretName::workflow_commands(record.request)).await? != commands {
+        return Err(other_commands_fault(&record));
+    }
+    let spec = Arc::new(WorkflowSpec::Rolling(spec));
+    commit(&context, WorkflowChange::Continue { workflow, request, spec }).await
 }
 
 async fn commit(context: &MasterContext, change: WorkflowChange) -> Result<(), Fault> {
@@ -129,12 +225,8 @@ impl Handler<WaitWorkflow> for WorkflowActor {
         reply: Reply<Result<WorkflowUpdate, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        // Readers must leave some capacity for those who may make changes.
-        let may_operate = ctx.delivery().role().may(StartWorkflow::ACCESS);
-        let n_max = if may_operate { WAITING_MAX } else { WAITING_MAX / 2 };
-        if self.n_waiting >= n_max {
-            let text = "too many clients are watching workflows";
-            return reply.send(Err(Fault::new(FaultCode::NotStarted, text)));
+        if let Err(fault) = check_capacity(ctx, self.n_waiting, WAITING_MAX) {
+            return reply.send(Err(fault));
         }
         self.n_waiting += 1;
         let waiting = wait_for_update(self.driver.context.clone(), message);

@@ -27,6 +27,9 @@ pub struct Node {
     pub offline: bool,
     /// Gets no new instances.
     pub drained: bool,
+    /// A rolling maintenance is working on the node, which gets no new instances meanwhile.
+    /// Draining it instead would demote it from master candidate, which replaces the cluster key.
+    pub in_maintenance: bool,
     /// May become a candidate.
     pub master_capable: bool,
     /// May run instances.
@@ -56,20 +59,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// The tag of a node on which `gnt-cluster maintain` is working. Draining the node instead
-    /// would demote it from master candidate, which replaces the cluster key.
-    pub const IN_MAINTENANCE: &str = "gantry:maintain:out";
-
     /// Whether the node accepts no new instances because it is drained or in maintenance.
     #[must_use]
     pub fn is_unallocatable(&self) -> bool {
-        self.drained || self.is_in_maintenance()
-    }
-
-    /// Whether it has the tag [`Node::IN_MAINTENANCE`].
-    #[must_use]
-    pub fn is_in_maintenance(&self) -> bool {
-        self.tags.iter().any(|tag| tag == Self::IN_MAINTENANCE)
+        self.drained || self.in_maintenance
     }
 
     /// Creates a regular node that is master capable and VM capable.
@@ -89,6 +82,7 @@ impl Node {
             master_candidate: false,
             offline: false,
             drained: false,
+            in_maintenance: false,
             master_capable: true,
             vm_capable: true,
             ctime: now,

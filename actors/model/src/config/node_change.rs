@@ -57,6 +57,8 @@ pub struct NodeChange {
     pub witness: Option<bool>,
     /// Whether it has power.
     pub powered: Option<bool>,
+    /// Whether a rolling maintenance is working on it.
+    pub in_maintenance: Option<bool>,
     /// The new CPU level. A node that is added again may have other processors.
     pub cpu_level: Option<u8>,
 }
@@ -80,6 +82,12 @@ impl NodeChange {
         Self { powered: Some(powered), ..Self::default() }
     }
 
+    /// Changes only whether the node is in maintenance.
+    #[must_use]
+    pub fn from_maintenance(in_maintenance: bool) -> Self {
+        Self { in_maintenance: Some(in_maintenance), ..Self::default() }
+    }
+
     /// Applies the change to `node`.
     pub fn apply_to(&self, node: &mut Node) {
         let set = |flag: &mut bool, value: Option<bool>| *flag = value.unwrap_or(*flag);
@@ -87,6 +95,7 @@ impl NodeChange {
         set(&mut node.vm_capable, self.vm_capable);
         set(&mut node.witness, self.witness);
         set(&mut node.powered, self.powered);
+        set(&mut node.in_maintenance, self.in_maintenance);
         node.cpu_level = self.cpu_level.unwrap_or(node.cpu_level);
         if let Some(role) = self.role {
             node.set_role(role);

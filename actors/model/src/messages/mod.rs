@@ -66,7 +66,8 @@ pub use trust::{
 };
 pub use wait_reason::WaitReason;
 pub use workflows::{
-    ControlWorkflow, ListWorkflows, QueryWorkflow, StartWorkflow, WaitWorkflow, WorkflowUpdate,
+    ContinueWorkflow, ControlWorkflow, ListWorkflows, PreviewWorkflow, QueryWorkflow,
+    StartWorkflow, WaitWorkflow, WorkflowUpdate,
 };
 
 use crate::ids::{JobId, NodeUuid};

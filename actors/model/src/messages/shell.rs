@@ -1,7 +1,7 @@
 //! Messages that run commands on nodes and copy files to them, where Ganeti uses ssh.
 //!
 //! These are not jobs. They take no locks, and neither commands nor contents reach the cluster's
-//! log, where readers could see them. Only [`RunOnce`] may be repeated.
+//! log in a form that readers could see. Only [`RunOnce`] may be repeated.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -7,7 +7,8 @@ use crate::errors::Fault;
 use crate::ids::{Serial, WorkflowId};
 use crate::units::Millis;
 use crate::workflows::{
-    JobDefaults, WorkflowControl, WorkflowLogEntry, WorkflowRecord, WorkflowSpec, WorkflowSummary,
+    JobDefaults, RollingSpec, WorkflowControl, WorkflowLogEntry, WorkflowPreview, WorkflowRecord,
+    WorkflowSpec, WorkflowSummary,
 };
 
 /// Starts a workflow, unless an unfinished one conflicts with it.
@@ -17,6 +18,25 @@ pub struct StartWorkflow {
     pub request: RequestId,
     pub spec: WorkflowSpec,
     pub job_defaults: JobDefaults,
+    /// The command line of each step of a rolling workflow. They are sealed until it ends.
+    pub commands: Vec<String>,
+}
+
+/// Asks what a workflow would do, without starting it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviewWorkflow {
+    pub spec: WorkflowSpec,
+}
+
+/// Resumes a rolling workflow with new options. It is refused unless the commands are the same, and
+/// the nodes include all that are not done.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContinueWorkflow {
+    /// A repeated request changes nothing.
+    pub request: RequestId,
+    pub workflow: WorkflowId,
+    pub spec: RollingSpec,
+    pub commands: Vec<String>,
 }
 
 /// Pauses, resumes or aborts a workflow. The reply comes once the request is in the log.
@@ -60,6 +80,8 @@ pub struct WorkflowUpdate {
 
 super::messages! {
     StartWorkflow = "workflows.start", Operate, Result<WorkflowId, Fault>;
+    PreviewWorkflow = "workflows.preview", Plan, Result<WorkflowPreview, Fault>;
+    ContinueWorkflow = "workflows.continue", Operate, Result<(), Fault>;
     ControlWorkflow = "workflows.control", Operate, Result<(), Fault>;
     ListWorkflows = "workflows.list", Read, Result<Vec<WorkflowSummary>, Fault>;
     QueryWorkflow = "workflows.query", Read, Result<WorkflowRecord, Fault>;

@@ -2,6 +2,7 @@
 
 mod moves;
 mod record;
+mod rolling;
 mod spec;
 
 pub use moves::{MovePlan, MoveProgress, MoveStage, PlannedMove};
@@ -9,4 +10,8 @@ pub use record::{
     AbortMode, JobDefaults, JobOutcome, LoggedJob, WorkflowControl, WorkflowEvent, WorkflowJob,
     WorkflowLogEntry, WorkflowProblem, WorkflowRecord, WorkflowStatus, WorkflowSummary,
 };
-pub use spec::{WorkflowKind, WorkflowProgress, WorkflowSpec};
+pub use rolling::{
+    DisplacedGuest, GuestPolicy, RollingPhase, RollingPreview, RollingProgress, RollingSpec,
+    RollingStep, RoundNode,
+};
+pub use spec::{WorkflowKind, WorkflowPreview, WorkflowProgress, WorkflowSpec};

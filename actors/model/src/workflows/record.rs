@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{WorkflowKind, WorkflowProgress, WorkflowSpec};
-use crate::ids::{JobId, Serial, WorkflowId};
+use crate::ids::{JobId, NodeUuid, Serial, WorkflowId};
+use crate::names::NodeName;
 use crate::reasons::Reason;
 use crate::units::Timestamp;
 
@@ -215,6 +217,12 @@ pub enum WorkflowEvent {
     Warning(String),
     /// It has submitted these jobs.
     Jobs(Vec<LoggedJob>),
+    /// A command has ended on a node. Its output stays there, because readers must not see it.
+    CommandEnded {
+        node: NodeUuid,
+        name: NodeName,
+        run: Uuid,
+    },
 }
 
 /// A job as the log of a workflow names it.

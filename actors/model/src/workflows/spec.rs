@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{MovePlan, MoveProgress};
+use super::{MovePlan, MoveProgress, RollingPreview, RollingProgress, RollingSpec, RollingStep};
 
 /// What a workflow is to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,6 +10,7 @@ use super::{MovePlan, MoveProgress};
 #[serde(rename_all = "snake_case")]
 pub enum WorkflowSpec {
     Moves(MovePlan),
+    Rolling(RollingSpec),
 }
 
 impl WorkflowSpec {
@@ -19,6 +20,10 @@ impl WorkflowSpec {
         match self {
             Self::Moves(plan) if plan.switches_power() => WorkflowKind::Squeeze,
             Self::Moves(_) => WorkflowKind::Balance,
+            Self::Rolling(spec) if spec.steps.contains(&RollingStep::RestartDaemon) => {
+                WorkflowKind::Upgrade
+            }
+            Self::Rolling(_) => WorkflowKind::Maintenance,
         }
     }
 
@@ -27,6 +32,10 @@ impl WorkflowSpec {
     pub fn initial_progress(&self) -> WorkflowProgress {
         match self {
             Self::Moves(plan) => WorkflowProgress::Moves(MoveProgress::new(plan)),
+            Self::Rolling(spec) => WorkflowProgress::Rolling(RollingProgress {
+                pending: spec.nodes.clone(),
+                ..RollingProgress::default()
+            }),
         }
     }
 
@@ -35,6 +44,8 @@ impl WorkflowSpec {
     pub fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Moves(ours), Self::Moves(theirs)) => !ours.nodes().is_disjoint(&theirs.nodes()),
+            // A maintenance may send guests to any node, and relies on all others being up.
+            (Self::Rolling(_), _) | (_, Self::Rolling(_)) => true,
         }
     }
 }
@@ -45,6 +56,7 @@ impl WorkflowSpec {
 #[serde(rename_all = "snake_case")]
 pub enum WorkflowProgress {
     Moves(MoveProgress),
+    Rolling(RollingProgress),
 }
 
 impl WorkflowProgress {
@@ -55,8 +67,27 @@ impl WorkflowProgress {
             Self::Moves(progress) => {
                 format!("{} of {} job sets started", progress.n_started, progress.n_sets)
             }
+            Self::Rolling(progress) => {
+                let n_done = progress.done.len();
+                let mut text =
+                    format!("{n_done} of {} nodes done", n_done + progress.pending.len());
+                let out: Vec<&str> = progress.round.iter().map(|node| node.name.as_str()).collect();
+                if !out.is_empty() {
+                    text.push_str(&format!("; out of service: {}", out.join(", ")));
+                }
+                text
+            }
         }
     }
+}
+
+/// What a workflow would do. The variant is that of its [`WorkflowSpec`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WorkflowPreview {
+    /// A plan of moves is its own preview.
+    Moves,
+    Rolling(RollingPreview),
 }
 
 /// The kind of a workflow, as users see it.
@@ -67,6 +98,10 @@ pub enum WorkflowKind {
     Balance,
     /// `hsqueeze -X`.
     Squeeze,
+    /// `gnt-cluster maintain`.
+    Maintenance,
+    /// `gnt-cluster upgrade`.
+    Upgrade,
 }
 
 impl WorkflowKind {
@@ -76,6 +111,8 @@ impl WorkflowKind {
         match self {
             Self::Balance => "balance",
             Self::Squeeze => "squeeze",
+            Self::Maintenance => "maintenance",
+            Self::Upgrade => "upgrade",
         }
     }
 }

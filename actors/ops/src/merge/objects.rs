@@ -172,7 +172,7 @@ impl MergePlanner<'_> {
         let states = [
             (theirs.offline, "offline"),
             (theirs.drained, "drained"),
-            (theirs.is_in_maintenance(), "in maintenance"),
+            (theirs.in_maintenance, "in maintenance"),
         ];
         if let Some((_, state)) = states.into_iter().find(|(applies, _)| *applies) {
             self.report_conflict(format!(

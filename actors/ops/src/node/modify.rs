@@ -247,6 +247,7 @@ fn requested_change(case: &ChangeRequest<'_>, role: NodeRole) -> Result<NodeChan
         role: (role != node.role()).then_some(role),
         address: op.address.clone(),
         cpu_level: None,
+        in_maintenance: None,
         master_capable: op.master_capable,
         vm_capable: op.vm_capable,
         secondary_ip: op.secondary_ip,

@@ -146,7 +146,7 @@ fn collect_notes(scope: &Scope<'_>) -> Vec<String> {
         (count_nodes(&|node| node.offline), "offline node(s) found."),
         (count_nodes(&|node| node.drained), "drained node(s) found."),
         (
-            count_nodes(&|node| node.is_in_maintenance()),
+            count_nodes(&|node| node.in_maintenance),
             "node(s) in maintenance; `gnt-cluster maintain --abort` ends it.",
         ),
         (

@@ -1,13 +1,15 @@
 //! The input and the output of the step functions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gantry_engine::query::ObservedState;
+use gantry_engine::query::{ObservedNode, ObservedState};
 use gantry_engine::state::{ClusterState, WorkflowStep, WorkflowStop};
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::RaftMembers;
+use gantry_model::messages::{RaftMembers, RunProgress};
+use gantry_model::names::SecretName;
 use gantry_model::units::{Millis, Timestamp};
+use gantry_model::verify::VerifyReport;
 use gantry_model::workflows::{WorkflowEvent, WorkflowRecord};
 use uuid::Uuid;
 
@@ -36,6 +38,17 @@ pub struct StepInput {
 }
 
 impl StepInput {
+    /// Whether the master is new and still expects reports. Until then, healthy nodes look dead.
+    pub(super) fn awaits_reports(&self) -> bool {
+        let mut hosts = self.state.nodes.values().filter(|node| !node.offline && node.vm_capable);
+        hosts.any(|node| !node.witness && self.observed.awaits_first_report(node.uuid))
+    }
+
+    /// What a node has reported, if it is connected.
+    pub(super) fn report_of(&self, node: NodeUuid) -> Option<&ObservedNode> {
+        self.observed.node(node).filter(|report| report.connected)
+    }
+
     /// Whether `timeout` has passed since `since`, and since the workflow was last resumed.
     pub(super) fn is_late(
         &self,
@@ -93,6 +106,31 @@ impl Action {
 pub enum Question {
     /// Which of these nodes answer?
     Ping(Vec<NodeUuid>),
+    /// What does `gnt-cluster verify` find?
+    Health,
+    /// How far have these runs got? Those that may start get the sealed command line of `step`.
+    Runs { runs: Vec<NodeRun>, commands: SecretName, step: usize, timeout: Millis },
+    /// Makes this node the master, which continues the workflow.
+    HandOver(NodeUuid),
+}
+
+/// A run of a command on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeRun {
+    pub node: NodeUuid,
+    pub run: Uuid,
+    /// Whether the node starts the command, unless it has started this run before.
+    pub may_start: bool,
+}
+
+/// What a node says about a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RunAnswer {
+    Progress(RunProgress),
+    /// It cannot start the command or look at it, for this reason.
+    Refused(String),
+    /// It does not answer, for this reason.
+    Unreachable(String),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -100,4 +138,7 @@ pub enum Question {
 pub enum Answer {
     /// The nodes that have answered.
     Ping(BTreeSet<NodeUuid>),
+    Health(VerifyReport),
+    Runs(BTreeMap<NodeUuid, RunAnswer>),
+    HandOver,
 }

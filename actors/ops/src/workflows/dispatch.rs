@@ -4,11 +4,12 @@ use gantry_engine::state::{ClusterState, WorkflowStep, WorkflowStop};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::units::Millis;
 use gantry_model::workflows::{
-    WorkflowProblem, WorkflowProgress, WorkflowRecord, WorkflowSpec, WorkflowStatus,
+    WorkflowPreview, WorkflowProblem, WorkflowProgress, WorkflowRecord, WorkflowSpec,
+    WorkflowStatus,
 };
 
-use super::action::{Action, IDLE_WAIT, POLL_INTERVAL, StepInput};
-use super::moves;
+use super::action::{Action, IDLE_WAIT, POLL_INTERVAL, Question, StepInput};
+use super::{moves, rolling};
 
 /// How long a client can still claim a workflow whose start was not answered. This is longer than a
 /// client retries. With a higher value, a workflow that its user has given up on blocks others.
@@ -27,7 +28,32 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
     state.check_workflow_conflicts(spec)?;
     match spec {
         WorkflowSpec::Moves(plan) => moves::check(plan, state),
+        WorkflowSpec::Rolling(spec) => rolling::check(spec, state),
     }
+}
+
+/// The question whose answer [`preview`] needs, if any.
+#[must_use]
+pub fn preview_question(spec: &WorkflowSpec) -> Option<Question> {
+    match spec {
+        WorkflowSpec::Moves(_) => None,
+        WorkflowSpec::Rolling(_) => Some(Question::Health),
+    }
+}
+
+/// Returns what a workflow would do, regardless of other workflows.
+///
+/// # Errors
+/// `WrongState` if it would stop at once, and `NotStarted` while the master is new.
+pub fn preview(spec: &WorkflowSpec, input: &StepInput) -> Result<WorkflowPreview, Fault> {
+    if input.awaits_reports() {
+        let text = "the master is new and has not heard from all nodes yet";
+        return Err(Fault::new(FaultCode::NotStarted, text));
+    }
+    Ok(match spec {
+        WorkflowSpec::Moves(_) => WorkflowPreview::Moves,
+        WorkflowSpec::Rolling(spec) => WorkflowPreview::Rolling(rolling::preview(spec, input)?),
+    })
 }
 
 /// Decides what to do next for a workflow that is neither paused nor finished.
@@ -39,6 +65,14 @@ pub fn step(record: &WorkflowRecord, input: &StepInput) -> Action {
     let action = match (record.spec.as_ref(), &record.progress) {
         (WorkflowSpec::Moves(plan), WorkflowProgress::Moves(progress)) => {
             moves::step(record, plan, progress, input)
+        }
+        (WorkflowSpec::Rolling(spec), WorkflowProgress::Rolling(progress)) => {
+            rolling::step(record, spec, progress, input)
+        }
+        _ => {
+            let problem = WorkflowProblem::new("its progress belongs to another kind of workflow")
+                .hint("this is a bug in Gantry: please report it");
+            Action::stop(WorkflowStep::default(), WorkflowStop::Failed(problem))
         }
     };
     if is_drained(&input.state) && matches!(&action, Action::Commit(step) if !step.jobs.is_empty())

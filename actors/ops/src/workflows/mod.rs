@@ -8,6 +8,8 @@ mod action;
 mod dispatch;
 mod moves;
 mod reporting;
+mod rolling;
 
-pub use action::{Action, Answer, Question, StepInput};
-pub use dispatch::{check, step};
+pub use action::{Action, Answer, NodeRun, Question, RunAnswer, StepInput};
+pub use dispatch::{check, preview, preview_question, step};
+pub use rolling::{check_continuation, other_commands_fault};

@@ -18,7 +18,6 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{SubmitJobs, cluster_path};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, JobStatus, NewJob, OpRequest};
 use gantry_model::params::HypervisorKind;
-use gantry_model::tags::TagOwner;
 use gantry_model::units::{MiB, Timestamp};
 use gantry_store::{Leadership, SavedState, Snapshot, Store};
 use gantry_wire::RequestId;
@@ -195,10 +194,9 @@ impl SimulatedCluster {
         deltas.extend(
             state.filters.values().map(|filter| ConfigDelta::FilterSet(copy_filter(filter).into())),
         );
-        for node in state.nodes.values().filter(|node| node.is_in_maintenance()) {
-            let object = TagOwner::Node(node.uuid);
-            let add = vec![Node::IN_MAINTENANCE.to_owned()];
-            deltas.push(ConfigDelta::Tags { object, add, remove: Vec::new() });
+        for node in state.nodes.values().filter(|node| node.in_maintenance) {
+            let change = NodeChange::from_maintenance(true).into();
+            deltas.push(ConfigDelta::NodeChange { node: node.uuid, expected: None, change });
         }
         self.change_config(deltas).await?;
         for node in state.nodes.values().filter(|node| node.offline) {

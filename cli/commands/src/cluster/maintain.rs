@@ -7,18 +7,19 @@ use gantry_framework::target_nodes::NodesArgs;
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
+use gantry_model::workflows::{GuestPolicy, RollingSpec, RollingStep};
 
-use super::rolling::{GuestPolicy, RollingTask, Step, abort, run_rolling};
+use super::rolling::{RollingTask, abort, run_rolling};
 use super::verify::parse_error_code;
 
 /// Run a command on nodes, each while it is out of service
 ///
-/// The command chooses nodes that can be down together and migrates their guests away. It runs the
+/// The master chooses nodes that can be down together and moves their guests away. It runs the
 /// shell command there, verifies the cluster, and brings the guests back. One node goes first, and
 /// the master and this machine go last. The cluster must be healthy.
 ///
-/// It stops at the first problem. After that, or after a crash, run it again with the same shell
-/// command on any master candidate: it continues, and repeats only a command that has failed.
+/// This is a workflow: it continues after Ctrl-C or a reboot of this machine, and pauses at the
+/// first problem. Continue it with `gantry workflow resume`, or run this command again.
 ///
 /// Example: gantry cluster maintain --reboot -- apt-get -y upgrade
 #[derive(Clone, Debug, clap::Args)]
@@ -35,7 +36,7 @@ pub(crate) struct Args {
     /// Reboot each node after the command has succeeded, and wait for it
     #[arg(long)]
     reboot: bool,
-    /// Shut down instances that cannot migrate, and start them again afterwards
+    /// Shut down instances that have local disks or cannot migrate, and start them again afterwards
     #[arg(long)]
     stop_instances: bool,
     /// Most nodes that are out of service at the same time
@@ -61,11 +62,11 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let command = Some(args.words.join(" ")).filter(|line| !line.trim().is_empty());
-    let mut steps: Vec<Step> = command.into_iter().map(Step::new).collect();
-    if args.reboot && !steps.iter().any(|step| step.reboots) {
-        steps.push(Step::new("reboot".to_owned()));
+    let mut commands: Vec<String> = command.into_iter().collect();
+    if args.reboot && !commands.iter().any(|line| RollingStep::for_command(line).reboots()) {
+        commands.push("reboot".to_owned());
     }
-    match (args.abort, steps.is_empty() && !args.plan) {
+    match (args.abort, commands.is_empty() && !args.plan) {
         (true, true) => return abort(ctx, args.force).await,
         (true, false) => {
             return Err(CommandError::argument("--abort takes no command, --reboot or --plan"));
@@ -73,15 +74,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         (false, true) => return Err(CommandError::argument("give a command, or --reboot")),
         (false, false) => {}
     }
-    let task = RollingTask {
-        steps,
-        program: None,
+    let spec = RollingSpec {
+        nodes: Vec::new(),
+        last_node: None,
+        steps: commands.iter().map(|line| RollingStep::for_command(line)).collect(),
         guests: if args.stop_instances { GuestPolicy::MigrateOrStop } else { GuestPolicy::Migrate },
         n_parallel: args.parallel.into(),
         timeout: args.timeout,
         ignored_errors: args.ignore_errors,
-        only_plan: args.plan,
-        force: args.force,
     };
-    run_rolling(ctx, &NodesArgs { nodes: args.nodes, node_group: args.node_group }, &task).await
+    let task =
+        RollingTask { spec, commands, program: None, only_plan: args.plan, force: args.force };
+    run_rolling(ctx, &NodesArgs { nodes: args.nodes, node_group: args.node_group }, task).await
 }

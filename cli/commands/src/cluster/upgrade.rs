@@ -8,8 +8,11 @@ use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::target_nodes::NodesArgs;
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
+use gantry_model::workflows::{GuestPolicy, RollingSpec, RollingStep};
+use gantry_wire::hex;
+use sha2::{Digest as _, Sha256};
 
-use super::rolling::{GuestPolicy, RollingTask, Step, run_rolling};
+use super::rolling::{NewProgram, RollingTask, run_rolling};
 use super::verify::parse_error_code;
 
 /// The maximum size of the new binary, which is held in memory. A build with debug information
@@ -19,6 +22,7 @@ const PROGRAM_BYTES_MAX: u64 = 1 << 30;
 /// Runs on each node, with `$new` set to the new binary. It checks that the new binary starts and
 /// can talk to the old daemon before it replaces anything.
 const SCRIPT: &str = r#"set -e
+[ -e "$new" ] || { echo "$new is missing; run gnt-cluster upgrade again"; exit 1; }
 [ "$new" = "$GANTRY_PROGRAM" ] || trap 'rm -f "$new"' EXIT
 "$new" --version | grep '^gantry ' || { echo "$new is not a Gantry for this machine"; exit 1; }
 "$new" local list >/dev/null
@@ -36,7 +40,7 @@ until is_running; do kill -0 "$GANTRY_PID"; sleep 0.1; done"#;
 ///
 /// Each daemon restarts with the new program, and the cluster is verified before the next one
 /// follows. Either run `gantry install` on all nodes first, or name the new program with --to.
-/// The command stops at the first problem; run it again to continue.
+/// This is a workflow, which pauses at the first problem; run the command again to continue.
 ///
 /// Example: gantry cluster upgrade --plan
 #[derive(Clone, Debug, clap::Args)]
@@ -81,20 +85,26 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
                 .hint("--to takes the file of the new gantry program, not a version")
         })
     };
-    let program = args.to.as_ref().map(read).transpose()?;
-    let suffix = if program.is_some() { ".new" } else { "" };
-    let command = format!("new=$GANTRY_PROGRAM{suffix}\n{SCRIPT}");
+    // The digest keeps another upgrade from replacing the file, and the node's name separates nodes
+    // that share a directory.
+    let program = args.to.as_ref().map(read).transpose()?.map(|bytes| {
+        let infix = format!(".new-{}-", hex(&Sha256::digest(&bytes)[..8]));
+        NewProgram { bytes, infix }
+    });
+    let suffix = program.as_ref().map(|program| format!("{}$GANTRY_NODE", program.infix));
+    let command = format!("new=$GANTRY_PROGRAM{}\n{SCRIPT}", suffix.unwrap_or_default());
     // Node versions differ until the upgrade is done, and a daemon restart needs no spare memory.
     let ignored_errors = [args.ignore_errors, vec![Code::NodeVersion, Code::NodeN1]].concat();
-    let task = RollingTask {
-        steps: vec![Step { command, title: "Restarting the daemon", reboots: false }],
-        program,
+    let spec = RollingSpec {
+        nodes: Vec::new(),
+        last_node: None,
+        steps: vec![RollingStep::RestartDaemon],
         guests: GuestPolicy::Stay,
         n_parallel: 1,
         timeout: args.timeout,
         ignored_errors,
-        only_plan: args.plan,
-        force: args.force,
     };
-    run_rolling(ctx, &args.nodes, &task).await
+    let commands = vec![command];
+    let task = RollingTask { spec, commands, program, only_plan: args.plan, force: args.force };
+    run_rolling(ctx, &args.nodes, task).await
 }

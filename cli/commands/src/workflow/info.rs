@@ -80,5 +80,8 @@ fn describe_event(event: &WorkflowEvent) -> String {
             let ids: Vec<String> = jobs.iter().map(|job| job.id.to_string()).collect();
             format!("Submitted jobs {}", ids.join(", "))
         }
+        WorkflowEvent::CommandEnded { name, run, .. } => {
+            format!("The output of the command is in runs/{run} on {name}")
+        }
     }
 }

@@ -411,6 +411,7 @@ pub(crate) fn nodes() -> Vec<Field> {
         ("master", "IsMaster", FieldKind::Bool, values([json!(true), json!(false)])),
         ("witness", "Witness", FieldKind::Bool, values([json!(false), json!(false)])),
         ("powered", "Powered", FieldKind::Bool, vec![Cell::Unavailable; 2]),
+        ("in_maintenance", "InMaintenance", FieldKind::Bool, values([json!(false), json!(false)])),
         (
             "bootid",
             "BootID",

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gantry_model::ids::{Serial, WorkflowId};
 use gantry_model::messages::{
-    ControlWorkflow, ListWorkflows, QueryWorkflow, StartWorkflow, WaitWorkflow, WorkflowUpdate,
+    ControlWorkflow, ListWorkflows, PreviewWorkflow, QueryWorkflow, StartWorkflow, WaitWorkflow,
+    WorkflowUpdate,
 };
 use gantry_model::workflows::{
-    JobDefaults, MovePlan, WorkflowControl, WorkflowEvent, WorkflowLogEntry, WorkflowProblem,
-    WorkflowRecord, WorkflowSpec, WorkflowStatus,
+    JobDefaults, MovePlan, RollingPreview, WorkflowControl, WorkflowEvent, WorkflowLogEntry,
+    WorkflowPreview, WorkflowProblem, WorkflowRecord, WorkflowSpec, WorkflowStatus,
 };
 use gantry_wire::{AskError, Envelope, Message, RequestId, decode};
 use uuid::Uuid;
@@ -36,6 +37,10 @@ impl FakeWorkflows {
             StartWorkflow::WIRE_NAME => {
                 self.started.push(decode(body).expect("decodes"));
                 reply::<StartWorkflow>(&Ok(WorkflowId(3)))
+            }
+            PreviewWorkflow::WIRE_NAME => {
+                let request: PreviewWorkflow = decode(body).expect("decodes");
+                reply::<PreviewWorkflow>(&Ok(preview(&request.spec)))
             }
             ControlWorkflow::WIRE_NAME => {
                 let request: ControlWorkflow = decode(body).expect("decodes");
@@ -79,6 +84,16 @@ impl FakeWorkflows {
             started: NOW,
             resumed: NOW,
             ended: (!is_paused).then_some(NOW),
+        }
+    }
+}
+
+fn preview(spec: &WorkflowSpec) -> WorkflowPreview {
+    match spec {
+        WorkflowSpec::Moves(_) => WorkflowPreview::Moves,
+        WorkflowSpec::Rolling(spec) => {
+            let rounds = spec.nodes.iter().map(|node| vec![node.to_string()]).collect();
+            WorkflowPreview::Rolling(RollingPreview { rounds, ..RollingPreview::default() })
         }
     }
 }

@@ -4,8 +4,8 @@
 //! same command lines without `--rules 3.0`.
 
 use gantry_model::opcodes::OpCode;
-use gantry_model::workflows::MovePlan;
-use serde_json::{Value, json};
+use gantry_model::workflows::WorkflowSpec;
+use serde_json::Value;
 
 use crate::harness::Session;
 
@@ -198,7 +198,7 @@ async fn exec_runs_only_accepted_moves_and_restarts_no_guest() {
     assert!(!output.stdout.contains("1. web1"), "{}", output.stdout);
     let mut moved = Vec::new();
     let spec = session.cluster.with_workflows(|workflows| workflows.started.remove(0).spec);
-    let plan: MovePlan = serde_json::from_value(json!(spec)["moves"].clone()).expect("a plan");
+    let WorkflowSpec::Moves(plan) = spec else { panic!("{spec:?}") };
     for op in plan.sets.into_iter().flatten().flat_map(|planned| planned.ops) {
         let OpCode::InstanceMigrate(op) = op else { panic!("{op:?}") };
         assert!(!op.allow_failover, "{op:?}");

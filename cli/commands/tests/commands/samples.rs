@@ -22,12 +22,11 @@ pub(crate) const FAILING_COMMANDS: [&str; 2] =
 /// Commands that fail with the given message after they have validated their options. The tests
 /// have no second cluster, OVF package, export, shared storage, second node for replicas, jobs with
 /// logs, or input.
-const LATE_FAILING_COMMANDS: [(&str, &str); 9] = [
+const LATE_FAILING_COMMANDS: [(&str, &str); 8] = [
     ("gantry gateway add-user", "the password must have"),
     ("gnt-cluster merge", "no daemon answers at east.example"),
     ("gnt-debug test-jobqueue", "log lines arrive"),
     ("gnt-debug fmtjson", "not JSON"),
-    ("gnt-cluster maintain", "cannot migrate"),
     ("gnt-cluster burnin", "needs 2 node(s)"),
     ("gnt-backup move", "no daemon answers at east.example"),
     ("gantry ovf export", "No such file or directory"),

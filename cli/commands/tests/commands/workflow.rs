@@ -46,3 +46,13 @@ async fn an_interrupt_or_a_lost_connection_only_detaches() {
         assert!(session.cluster.with_workflows(|workflows| workflows.controls.is_empty()));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn maintain_sends_its_command_apart_from_what_readers_may_see() {
+    let session = Session::new();
+    let output = session.run("gnt-cluster maintain -f --reboot -- apt-get upgrade").await;
+    assert_eq!(output.code.0, 0, "{output:?}");
+    let start = session.cluster.with_workflows(|workflows| workflows.started.remove(0));
+    assert_eq!(start.commands, ["apt-get upgrade", "reboot"]);
+    assert!(!format!("{:?} {:?}", start.spec, start.job_defaults).contains("apt-get"));
+}

@@ -67,6 +67,26 @@ pub fn down_instances(state: &ClusterState, observed: &ObservedState) -> BTreeSe
     state.instances.values().filter(is_down).map(|instance| instance.uuid).collect()
 }
 
+/// Returns the status that lists show for an instance, or `None` if it is unknown.
+#[must_use]
+pub fn instance_status(
+    state: &ClusterState,
+    observed: &ObservedState,
+    instance: &Instance,
+) -> Option<InstanceStatus> {
+    let jobs = BTreeMap::new();
+    let by_node = InstancesByNode::default();
+    let live = LiveData {
+        observed,
+        jobs: &jobs,
+        archived: &[],
+        locks: &[],
+        cluster: None,
+        instances_by_node: &by_node,
+    };
+    status::status(state, live, instance)
+}
+
 /// The problems that nodes report for an instance. Queries show the same information.
 #[derive(Clone, Debug)]
 pub struct InstanceProblems<'a> {

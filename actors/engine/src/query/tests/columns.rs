@@ -230,6 +230,7 @@ fn columns_of_a_node() {
     });
     // More entries would exceed the recursion limit of `json!`.
     expected["witness"] = json!(false);
+    expected["in_maintenance"] = json!(false);
     expected["last_totals"] = json!({"ctotal": 4, "dtotal": 10_000, "mnode": 512, "mtotal": 4096});
     check(&with_instance(), Resource::Node, "node1", &expected);
 }

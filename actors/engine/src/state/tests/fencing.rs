@@ -230,8 +230,6 @@ fn instances_on_shared_storage_are_spread_over_the_remaining_nodes() {
 #[test]
 fn nothing_fails_over_to_a_node_in_maintenance() {
     let mut log = cluster();
-    let object = gantry_model::tags::TagOwner::Node(node_id(3));
-    let add = vec![gantry_model::config::Node::IN_MAINTENANCE.to_owned()];
-    log.apply_config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
+    change_node(&mut log, 3, NodeChange::from_maintenance(true));
     assert_eq!(poll_until_timeout(&mut Fencing::default(), &log, &[3, 4]), []);
 }

@@ -29,6 +29,7 @@ fn start_command(log: &Log, request: u64, spec: WorkflowSpec) -> Command {
         request: request_id(request),
         spec: Arc::new(spec),
         job_defaults: JobDefaults::default(),
+        commands: None,
     };
     to_command(log, change)
 }

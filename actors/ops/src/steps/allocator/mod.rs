@@ -10,6 +10,7 @@
 mod answer;
 mod batch;
 mod description;
+pub(crate) mod reboot_planner;
 mod request;
 pub(crate) mod risks;
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use gantry_client::View;
-use gantry_client::views::NodeView;
 use gantry_framework::context::Context;
 use gantry_framework::error::text::failure_lines;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -11,7 +10,7 @@ use gantry_framework::jobs::{run_many_jobs, run_quietly};
 use gantry_framework::options::{OpOptions, SubmitArgs};
 use gantry_framework::parse::params::parse_hypervisor_overrides;
 use gantry_htools::http_get;
-use gantry_model::config::{DiskTemplate, NicMode, Node};
+use gantry_model::config::{DiskTemplate, NicMode};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{BackupQuery, OpRequest};
 use gantry_model::params::{HvOverrides, RawHvParams};
@@ -92,7 +91,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     let hypervisor = hypervisor.ok_or_else(|| CommandError::failure("no hypervisor is enabled"))?;
     let node_names: Vec<String> = args.nodes.iter().map(ToString::to_string).collect();
     ctx.record_typed_names(Resource::Node, &node_names);
-    let selected: Vec<NodeView> = client.list(&node_names).await?;
+    let selected: Vec<NodeFlags> = client.list(&node_names).await?;
     let nodes: Vec<String> = selected
         .iter()
         .filter(|node| accepts_instances(node))
@@ -114,9 +113,21 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     Ok(Setup { args, nodes, hypervisor, hvparams, osparams, ext_params, is_routed })
 }
 
-fn accepts_instances(node: &NodeView) -> bool {
-    let is_in_maintenance = node.tags.iter().any(|tag| tag == Node::IN_MAINTENANCE);
-    node.vm_capable && !node.offline && !node.drained && !is_in_maintenance
+#[derive(Deserialize)]
+struct NodeFlags {
+    name: NodeName,
+    vm_capable: bool,
+    offline: bool,
+    drained: bool,
+    in_maintenance: bool,
+}
+
+impl View for NodeFlags {
+    const RESOURCE: Resource = Resource::Node;
+}
+
+fn accepts_instances(node: &NodeFlags) -> bool {
+    node.vm_capable && !node.offline && !node.drained && !node.in_maintenance
 }
 
 /// Returns the instances and exports that match one of the burn-in names. Short names match too,

@@ -1,16 +1,50 @@
-//! Chooses the nodes of each round. This module does no I/O.
+//! Chooses the nodes of each round.
 
+use gantry_model::ids::NodeUuid;
 use gantry_model::messages::RaftMembers;
+use gantry_model::names::NodeName;
+use gantry_model::workflows::{GuestPolicy, RollingSpec};
+use gantry_placement::reboot::NonRedundantMoves;
+
+use crate::steps::allocator::reboot_planner::RebootPlanner;
+use crate::workflows::StepInput;
+
+/// Calls `decide` with the rules that hold in the cluster now.
+pub(super) fn with_round_rules<T>(
+    spec: &RollingSpec,
+    input: &StepInput,
+    decide: impl FnOnce(&RoundRules<'_>) -> T,
+) -> T {
+    let state = &input.state;
+    let copies_disks = spec.guests == GuestPolicy::Migrate;
+    let moves = if copies_disks { NonRedundantMoves::All } else { NonRedundantMoves::Shared };
+    let info_of = |node: NodeUuid| input.report_of(node).map(|report| &report.info);
+    // Without a planner, every node gets a round of its own.
+    let planner =
+        if spec.n_parallel > 1 { RebootPlanner::new(state, &info_of, moves) } else { None };
+    let largest_reboot_group = |names: &[&str]| -> Vec<String> {
+        let Some(planner) = &planner else { return Vec::new() };
+        planner.largest_group(names).into_iter().map(str::to_owned).collect()
+    };
+    let master = state.master.map(|master| state.name_of_node(master)).unwrap_or_default();
+    decide(&RoundRules {
+        raft_members: &input.members,
+        master: &master,
+        local_node: spec.last_node.as_ref().map(NodeName::as_str),
+        n_max: spec.n_parallel,
+        largest_reboot_group: &largest_reboot_group,
+    })
+}
 
 /// The constraints on which nodes may share a round.
 pub(super) struct RoundRules<'a> {
     pub(super) raft_members: &'a RaftMembers,
     pub(super) master: &'a str,
-    /// The node on which this command runs. It goes last, because rebooting it kills the command.
+    /// The node from which the user is watching. It goes last, because its reboot ends that.
     pub(super) local_node: Option<&'a str>,
     pub(super) n_max: usize,
     /// Returns the largest subset of the given nodes whose guests all fit elsewhere. May be empty.
-    pub(super) largest_reboot_group: &'a (dyn Fn(&[&str]) -> Vec<String> + Sync),
+    pub(super) largest_reboot_group: &'a dyn Fn(&[&str]) -> Vec<String>,
 }
 
 /// Returns how many more voters may be down without losing the quorum.
