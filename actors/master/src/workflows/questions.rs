@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::messages::{GatherFacts, QueryHealth, RunOnce, RunShell};
 use gantry_model::names::SecretName;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::rpc::calls::node_path;
 use gantry_model::verify::VerifyReport;
 use gantry_ops::workflows::{Answer, NodeRun, Question, RunAnswer};
+use gantry_store::ArchiveLookup;
 
 use super::driver::Driver;
 use super::sealing::unseal_commands;
@@ -41,7 +43,25 @@ impl Driver {
                 hand_over(&self.context, node).await?;
                 Answer::HandOver
             }
+            Question::ArchivedJobs(jobs) => Answer::ArchivedJobs(self.read_archived(jobs).await),
         })
+    }
+
+    async fn read_archived(&self, jobs: Vec<JobId>) -> BTreeMap<JobId, Option<JobStatus>> {
+        let mut statuses = BTreeMap::new();
+        for id in jobs {
+            let status = match self.context.store.find_archived_job(id).await {
+                Ok(ArchiveLookup::Found(job)) => Some(job.status()),
+                Ok(ArchiveLookup::Unknown) => None,
+                Ok(ArchiveLookup::BeingFetched) => continue,
+                Err(error) => {
+                    tracing::warn!(job = %id, %error, "cannot read an archived job");
+                    continue;
+                }
+            };
+            statuses.insert(id, status);
+        }
+        statuses
     }
 
     async fn query_health(&self) -> Result<VerifyReport, Fault> {

@@ -107,7 +107,8 @@ impl Driver {
     }
 
     async fn preview(&self, spec: Arc<WorkflowSpec>) -> Result<WorkflowPreview, Fault> {
-        let answer = match preview_question(&spec) {
+        let question = preview_question(&spec, &self.context.state());
+        let answer = match question {
             Some(question) => Some(self.answer(question).await?),
             None => None,
         };

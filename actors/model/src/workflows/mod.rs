@@ -2,6 +2,7 @@
 
 mod moves;
 mod record;
+mod repair;
 mod rolling;
 mod spec;
 
@@ -10,6 +11,7 @@ pub use record::{
     AbortMode, JobDefaults, JobOutcome, LoggedJob, WorkflowControl, WorkflowEvent, WorkflowJob,
     WorkflowLogEntry, WorkflowProblem, WorkflowRecord, WorkflowStatus, WorkflowSummary,
 };
+pub use repair::{RepairPreview, RepairProgress, RepairSpec, RepairStage, RepairState, TagChange};
 pub use rolling::{
     DisplacedGuest, GuestPolicy, RollingPhase, RollingPreview, RollingProgress, RollingSpec,
     RollingStep, RoundNode,

@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{MovePlan, MoveProgress, RollingPreview, RollingProgress, RollingSpec, RollingStep};
+use super::{
+    MovePlan, MoveProgress, RepairPreview, RepairProgress, RepairSpec, RollingPreview,
+    RollingProgress, RollingSpec, RollingStep,
+};
 
 /// What a workflow is to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,6 +14,7 @@ use super::{MovePlan, MoveProgress, RollingPreview, RollingProgress, RollingSpec
 pub enum WorkflowSpec {
     Moves(MovePlan),
     Rolling(RollingSpec),
+    Repair(RepairSpec),
 }
 
 impl WorkflowSpec {
@@ -24,6 +28,7 @@ impl WorkflowSpec {
                 WorkflowKind::Upgrade
             }
             Self::Rolling(_) => WorkflowKind::Maintenance,
+            Self::Repair(_) => WorkflowKind::Repair,
         }
     }
 
@@ -36,6 +41,7 @@ impl WorkflowSpec {
                 pending: spec.nodes.clone(),
                 ..RollingProgress::default()
             }),
+            Self::Repair(_) => WorkflowProgress::Repair(RepairProgress::default()),
         }
     }
 
@@ -44,6 +50,9 @@ impl WorkflowSpec {
     pub fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Moves(ours), Self::Moves(theirs)) => !ours.nodes().is_disjoint(&theirs.nodes()),
+            (Self::Repair(_), Self::Repair(_)) => true,
+            // A node may fail at any time, so repairs neither wait for others nor hold them up.
+            (Self::Repair(_), _) | (_, Self::Repair(_)) => false,
             // A maintenance may send guests to any node, and relies on all others being up.
             (Self::Rolling(_), _) | (_, Self::Rolling(_)) => true,
         }
@@ -57,6 +66,7 @@ impl WorkflowSpec {
 pub enum WorkflowProgress {
     Moves(MoveProgress),
     Rolling(RollingProgress),
+    Repair(RepairProgress),
 }
 
 impl WorkflowProgress {
@@ -77,6 +87,7 @@ impl WorkflowProgress {
                 }
                 text
             }
+            Self::Repair(progress) => format!("{} instance(s) not healthy", progress.states.len()),
         }
     }
 }
@@ -88,6 +99,7 @@ pub enum WorkflowPreview {
     /// A plan of moves is its own preview.
     Moves,
     Rolling(RollingPreview),
+    Repair(RepairPreview),
 }
 
 /// The kind of a workflow, as users see it.
@@ -102,6 +114,8 @@ pub enum WorkflowKind {
     Maintenance,
     /// `gnt-cluster upgrade`.
     Upgrade,
+    /// `harep`.
+    Repair,
 }
 
 impl WorkflowKind {
@@ -113,6 +127,7 @@ impl WorkflowKind {
             Self::Squeeze => "squeeze",
             Self::Maintenance => "maintenance",
             Self::Upgrade => "upgrade",
+            Self::Repair => "repair",
         }
     }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use gantry_engine::query::{ObservedNode, ObservedState};
 use gantry_engine::state::{ClusterState, WorkflowStep, WorkflowStop};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::messages::{RaftMembers, RunProgress};
 use gantry_model::names::SecretName;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_model::verify::VerifyReport;
 use gantry_model::workflows::{WorkflowEvent, WorkflowRecord};
@@ -112,6 +113,8 @@ pub enum Question {
     Runs { runs: Vec<NodeRun>, commands: SecretName, step: usize, timeout: Millis },
     /// Makes this node the master, which continues the workflow.
     HandOver(NodeUuid),
+    /// How have these jobs ended, which are no longer in the state?
+    ArchivedJobs(Vec<JobId>),
 }
 
 /// A run of a command on a node.
@@ -141,4 +144,6 @@ pub enum Answer {
     Health(VerifyReport),
     Runs(BTreeMap<NodeUuid, RunAnswer>),
     HandOver,
+    /// `None` for a job that does not exist. A job that cannot be read now is left out.
+    ArchivedJobs(BTreeMap<JobId, Option<JobStatus>>),
 }

@@ -9,7 +9,7 @@ use gantry_model::workflows::{
 };
 
 use super::action::{Action, IDLE_WAIT, POLL_INTERVAL, Question, StepInput};
-use super::{moves, rolling};
+use super::{moves, repair, rolling};
 
 /// How long a client can still claim a workflow whose start was not answered. This is longer than a
 /// client retries. With a higher value, a workflow that its user has given up on blocks others.
@@ -29,15 +29,17 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
     match spec {
         WorkflowSpec::Moves(plan) => moves::check(plan, state),
         WorkflowSpec::Rolling(spec) => rolling::check(spec, state),
+        WorkflowSpec::Repair(spec) => repair::check(spec),
     }
 }
 
 /// The question whose answer [`preview`] needs, if any.
 #[must_use]
-pub fn preview_question(spec: &WorkflowSpec) -> Option<Question> {
+pub fn preview_question(spec: &WorkflowSpec, state: &ClusterState) -> Option<Question> {
     match spec {
         WorkflowSpec::Moves(_) => None,
         WorkflowSpec::Rolling(_) => Some(Question::Health),
+        WorkflowSpec::Repair(_) => repair::find_question(state),
     }
 }
 
@@ -53,6 +55,7 @@ pub fn preview(spec: &WorkflowSpec, input: &StepInput) -> Result<WorkflowPreview
     Ok(match spec {
         WorkflowSpec::Moves(_) => WorkflowPreview::Moves,
         WorkflowSpec::Rolling(spec) => WorkflowPreview::Rolling(rolling::preview(spec, input)?),
+        WorkflowSpec::Repair(spec) => WorkflowPreview::Repair(repair::preview(spec, input)),
     })
 }
 
@@ -68,6 +71,9 @@ pub fn step(record: &WorkflowRecord, input: &StepInput) -> Action {
         }
         (WorkflowSpec::Rolling(spec), WorkflowProgress::Rolling(progress)) => {
             rolling::step(record, spec, progress, input)
+        }
+        (WorkflowSpec::Repair(spec), WorkflowProgress::Repair(progress)) => {
+            repair::step(record, spec, progress, input)
         }
         _ => {
             let problem = WorkflowProblem::new("its progress belongs to another kind of workflow")

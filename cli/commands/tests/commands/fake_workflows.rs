@@ -1,5 +1,6 @@
 //! The workflow actor of the fake cluster. It records requests and gives scripted replies.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,8 +10,9 @@ use gantry_model::messages::{
     WorkflowUpdate,
 };
 use gantry_model::workflows::{
-    JobDefaults, MovePlan, RollingPreview, WorkflowControl, WorkflowEvent, WorkflowLogEntry,
-    WorkflowPreview, WorkflowProblem, WorkflowRecord, WorkflowSpec, WorkflowStatus,
+    JobDefaults, MovePlan, RepairPreview, RollingPreview, WorkflowControl, WorkflowEvent,
+    WorkflowLogEntry, WorkflowPreview, WorkflowProblem, WorkflowRecord, WorkflowSpec,
+    WorkflowStatus,
 };
 use gantry_wire::{AskError, Envelope, Message, RequestId, decode};
 use uuid::Uuid;
@@ -95,5 +97,11 @@ fn preview(spec: &WorkflowSpec) -> WorkflowPreview {
             let rounds = spec.nodes.iter().map(|node| vec![node.to_string()]).collect();
             WorkflowPreview::Rolling(RollingPreview { rounds, ..RollingPreview::default() })
         }
+        WorkflowSpec::Repair(_) => WorkflowPreview::Repair(RepairPreview {
+            lines: Vec::new(),
+            errors: Vec::new(),
+            states: BTreeMap::new(),
+        }),
+        other => panic!("no test previews {other:?}"),
     }
 }

@@ -2,4 +2,5 @@
 
 mod fixture;
 mod moves;
+mod repair;
 mod rolling;

@@ -2,9 +2,17 @@
 //!
 //! A node counts as dead only if it is marked offline.
 
+use std::collections::BTreeMap;
+
 use gantry_model::config::DiskTemplate;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::{
+    InstanceFailover, InstanceMigrate, InstanceRecreateDisks, InstanceReinstall,
+    InstanceReplaceDisks, InstanceShutdown, InstanceStartup, OpRequest, ReplaceMode,
+    SHUTDOWN_TIMEOUT,
+};
+use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::query::DiskHealth;
-use serde_json::{Value, json};
 
 use super::tags::RepairKind;
 
@@ -19,7 +27,7 @@ pub(super) enum NodeState {
 /// The properties of an instance that determine its repair.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RepairCandidate<'a> {
-    pub(super) name: &'a str,
+    pub(super) name: &'a InstanceName,
     pub(super) template: DiskTemplate,
     pub(super) primary: NodeState,
     pub(super) secondary: Option<NodeState>,
@@ -30,15 +38,10 @@ pub(super) struct RepairCandidate<'a> {
     pub(super) can_reinstall: bool,
 }
 
-/// Returns the repair that is needed, if any, and the opcodes of its job in Ganeti's JSON format.
-pub(super) fn diagnose(instance: &RepairCandidate<'_>) -> Option<(RepairKind, Vec<Value>)> {
-    let op = |verb: &str, mut fields: Value| {
-        fields["OP_ID"] = json!(format!("OP_INSTANCE_{verb}"));
-        fields["instance_name"] = json!(instance.name);
-        fields
-    };
-    let replace =
-        |mode| (RepairKind::FixStorage, vec![op("REPLACE_DISKS", json!({ "mode": mode }))]);
+/// Returns the repair that is needed, if any, and the opcodes of its job.
+pub(super) fn diagnose(instance: &RepairCandidate<'_>) -> Option<(RepairKind, Vec<OpRequest>)> {
+    let name = instance.name;
+    let replace = |mode| (RepairKind::FixStorage, vec![replace_disks_op(name, mode)]);
     let can_leave = instance.template.is_reachable_everywhere()
         || instance.secondary == Some(NodeState::Online);
     let is_lost = match instance.secondary {
@@ -48,28 +51,81 @@ pub(super) fn diagnose(instance: &RepairCandidate<'_>) -> Option<(RepairKind, Ve
     let has_failed =
         matches!(instance.disk_health, Some(DiskHealth::Failed | DiskHealth::SecondaryFailed));
     Some(match instance.primary {
-        NodeState::Offline if can_leave => {
-            (RepairKind::Failover, vec![op("FAILOVER", json!({ "unattended": true }))])
-        }
+        NodeState::Offline if can_leave => (RepairKind::Failover, vec![failover_op(name, true)]),
         NodeState::Offline if is_lost && instance.can_reinstall => {
-            let stop = op("SHUTDOWN", json!({ "ignore_offline_nodes": true }));
-            let mut ops = Vec::from_iter(instance.should_run.then_some(stop));
-            ops.push(op("RECREATE_DISKS", json!({ "iallocator": "." })));
-            ops.push(op("REINSTALL", json!({})));
-            ops.extend(instance.should_run.then(|| op("STARTUP", json!({}))));
-            (RepairKind::Reinstall, ops)
+            (RepairKind::Reinstall, reinstall_ops(name, instance.should_run))
         }
         NodeState::Offline => return None,
-        _ if instance.secondary == Some(NodeState::Offline) => replace("replace_new_secondary"),
+        _ if instance.secondary == Some(NodeState::Offline) => replace(ReplaceMode::NewSecondary),
         // A split brain is left to the operator, because repairing it discards one side's writes.
-        _ if instance.secondary.is_some() && has_failed => replace("replace_auto"),
+        _ if instance.secondary.is_some() && has_failed => replace(ReplaceMode::Auto),
         NodeState::Drained if can_leave && instance.disk_health == Some(DiskHealth::Healthy) => {
             // A stopped instance loses nothing by a failover.
-            let verb = if instance.should_run { "MIGRATE" } else { "FAILOVER" };
-            (RepairKind::Migrate, vec![op(verb, json!({}))])
+            let op = if instance.should_run {
+                OpRequest::from(InstanceMigrate::new(name.clone()))
+            } else {
+                failover_op(name, false)
+            };
+            (RepairKind::Migrate, vec![op])
         }
         NodeState::Drained | NodeState::Online => return None,
     })
+}
+
+fn replace_disks_op(name: &InstanceName, mode: ReplaceMode) -> OpRequest {
+    OpRequest::from(InstanceReplaceDisks {
+        instance_name: name.clone(),
+        mode,
+        disks: Vec::new(),
+        remote_node: None,
+        iallocator: None,
+        early_release: false,
+        ignore_ipolicy: false,
+    })
+}
+
+fn failover_op(name: &InstanceName, unattended: bool) -> OpRequest {
+    OpRequest::from(InstanceFailover {
+        instance_name: name.clone(),
+        shutdown_timeout: SHUTDOWN_TIMEOUT,
+        ignore_consistency: false,
+        unattended,
+        target_node: None,
+        iallocator: None,
+        ignore_ipolicy: false,
+    })
+}
+
+fn reinstall_ops(name: &InstanceName, should_run: bool) -> Vec<OpRequest> {
+    let mut ops = Vec::new();
+    if should_run {
+        ops.push(OpRequest::from(InstanceShutdown {
+            instance_name: name.clone(),
+            timeout: SHUTDOWN_TIMEOUT,
+            no_remember: false,
+            force: false,
+            ignore_offline_nodes: true,
+        }));
+    }
+    ops.push(OpRequest::from(InstanceRecreateDisks {
+        instance_name: name.clone(),
+        disks: Vec::new(),
+        nodes: Vec::new(),
+        iallocator: Some(".".to_owned()),
+    }));
+    ops.push(OpRequest::from(InstanceReinstall {
+        instance_name: name.clone(),
+        os_type: None,
+        force_variant: false,
+        osparams: BTreeMap::new(),
+        osparams_private: PrivateParams::default(),
+        osparams_secret: SecretParams::default(),
+        wipe_all_disks: false,
+    }));
+    if should_run {
+        ops.push(OpRequest::from(InstanceStartup::new(name.clone())));
+    }
+    ops
 }
 
 #[cfg(test)]
@@ -77,7 +133,6 @@ mod tests {
     use DiskHealth::{Disconnected, Failed, Healthy, StandAlone, Syncing};
     use DiskTemplate::{Drbd, File, Plain, Rbd};
     use NodeState::{Drained, Offline, Online};
-    use gantry_model::opcodes::OpRequest;
 
     use super::*;
 
@@ -101,7 +156,7 @@ mod tests {
             (Rbd, Offline, None, None, "failover FAILOVER"),
         ];
         for (template, primary, secondary, disk_health, expected) in cases {
-            let name = "web1";
+            let name = &InstanceName::new("web1").expect("valid");
             let should_run = true;
             let can_reinstall = true;
             let candidate = RepairCandidate {
@@ -114,9 +169,8 @@ mod tests {
                 can_reinstall,
             };
             let words = diagnose(&candidate).into_iter().flat_map(|(kind, ops)| {
-                let ids = ops.into_iter().map(|op| OpRequest::from_ganeti(&op).expect("valid"));
-                let verbs =
-                    ids.map(|request| request.op.op_id().trim_start_matches("OP_INSTANCE_"));
+                let ids = ops.into_iter().map(|request| request.op.op_id());
+                let verbs = ids.map(|id| id.trim_start_matches("OP_INSTANCE_"));
                 std::iter::once(kind.as_str()).chain(verbs)
             });
             assert_eq!(Vec::from_iter(words).join(" "), expected, "{candidate:?}");

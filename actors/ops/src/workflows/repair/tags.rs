@@ -2,7 +2,7 @@
 
 use gantry_model::ids::JobId;
 
-pub(super) const PREFIX: &str = "ganeti:watcher:autorepair:";
+const PREFIX: &str = "ganeti:watcher:autorepair:";
 
 /// A kind of repair. Allowing one kind also allows those listed before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
