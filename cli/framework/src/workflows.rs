@@ -231,5 +231,5 @@ async fn show_command_output(
 
 /// Whether the logs of the jobs are printed. The other workflows report their own progress.
 fn shows_jobs(kind: WorkflowKind) -> bool {
-    matches!(kind, WorkflowKind::Balance | WorkflowKind::Squeeze)
+    !matches!(kind, WorkflowKind::Maintenance | WorkflowKind::Upgrade | WorkflowKind::Repair)
 }

@@ -195,6 +195,9 @@ impl ClusterState {
                 let mut record = WorkflowRecord::clone(self.find_workflow(*workflow)?);
                 if record.status == WorkflowStatus::Starting {
                     record.status = WorkflowStatus::Running;
+                    if record.spec.is_power_off() {
+                        changed.pause_workflows_for_power_off(*workflow, at);
+                    }
                     changed.store_workflow(record);
                 }
             }
@@ -260,9 +263,21 @@ impl ClusterState {
         if record.last_control != Some(request) {
             record.last_control = Some(request);
             apply_control(&mut record, control, at)?;
+            // Even an abort may start guests.
+            if record.status.is_active() && !record.spec.is_power_off() {
+                self.check_no_power_off()?;
+            }
             self.store_workflow(record);
         }
         Ok(())
+    }
+
+    fn check_no_power_off(&self) -> Result<(), Fault> {
+        let mut unfinished = self.workflows.values().filter(|other| !other.status.is_final());
+        match unfinished.find(|other| other.spec.is_power_off()) {
+            Some(other) => Err(conflict_fault(other)),
+            None => Ok(()),
+        }
     }
 
     fn take_workflow_step(
@@ -362,6 +377,12 @@ impl ClusterState {
         let problem = WorkflowProblem::new("the cluster was recovered from an earlier state")
             .hint("the workflow may have got further than it shows, and would repeat those steps");
         self.pause_workflows(&problem, at, |_| true);
+    }
+
+    fn pause_workflows_for_power_off(&mut self, power_off: WorkflowId, at: Timestamp) {
+        let problem = WorkflowProblem::new(format!("workflow {power_off} switched nodes off"))
+            .hint("first bring them back with `gnt-cluster epo --on`");
+        self.pause_workflows(&problem, at, |record| !record.spec.is_power_off());
     }
 
     fn pause_workflows(

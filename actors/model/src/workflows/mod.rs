@@ -1,12 +1,14 @@
 //! Workflows: operations of many jobs, which the master drives and records in the log.
 
 mod moves;
+mod power;
 mod record;
 mod repair;
 mod rolling;
 mod spec;
 
 pub use moves::{MovePlan, MoveProgress, MoveStage, PlannedMove};
+pub use power::{PowerDirection, PowerPreview, PowerProgress, PowerSpec, PowerStage};
 pub use record::{
     AbortMode, JobDefaults, JobOutcome, LoggedJob, WorkflowControl, WorkflowEvent, WorkflowJob,
     WorkflowLogEntry, WorkflowProblem, WorkflowRecord, WorkflowStatus, WorkflowSummary,

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    MovePlan, MoveProgress, RepairPreview, RepairProgress, RepairSpec, RollingPreview,
-    RollingProgress, RollingSpec, RollingStep,
+    MovePlan, MoveProgress, PowerDirection, PowerPreview, PowerProgress, PowerSpec, RepairPreview,
+    RepairProgress, RepairSpec, RollingPreview, RollingProgress, RollingSpec, RollingStep,
 };
 
 /// What a workflow is to do.
@@ -15,6 +15,7 @@ pub enum WorkflowSpec {
     Moves(MovePlan),
     Rolling(RollingSpec),
     Repair(RepairSpec),
+    Power(PowerSpec),
 }
 
 impl WorkflowSpec {
@@ -29,6 +30,8 @@ impl WorkflowSpec {
             }
             Self::Rolling(_) => WorkflowKind::Maintenance,
             Self::Repair(_) => WorkflowKind::Repair,
+            Self::Power(spec) if spec.direction == PowerDirection::Off => WorkflowKind::PowerOff,
+            Self::Power(_) => WorkflowKind::PowerOn,
         }
     }
 
@@ -42,19 +45,30 @@ impl WorkflowSpec {
                 ..RollingProgress::default()
             }),
             Self::Repair(_) => WorkflowProgress::Repair(RepairProgress::default()),
+            Self::Power(_) => WorkflowProgress::Power(PowerProgress::default()),
         }
+    }
+
+    /// Whether this is an emergency power-off, which takes precedence over all other workflows.
+    #[must_use]
+    pub fn is_power_off(&self) -> bool {
+        self.kind() == WorkflowKind::PowerOff
     }
 
     /// Whether this workflow must not start while `other` is unfinished.
     #[must_use]
     pub fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
+            _ if self.is_power_off() => false,
+            _ if other.is_power_off() => true,
+            // What a power-off has paused must not keep the machines from coming back.
+            (Self::Power(_), _) => false,
             (Self::Moves(ours), Self::Moves(theirs)) => !ours.nodes().is_disjoint(&theirs.nodes()),
             (Self::Repair(_), Self::Repair(_)) => true,
             // A node may fail at any time, so repairs neither wait for others nor hold them up.
             (Self::Repair(_), _) | (_, Self::Repair(_)) => false,
             // A maintenance may send guests to any node, and relies on all others being up.
-            (Self::Rolling(_), _) | (_, Self::Rolling(_)) => true,
+            (Self::Rolling(_), _) | (_, Self::Rolling(_) | Self::Power(_)) => true,
         }
     }
 }
@@ -67,6 +81,7 @@ pub enum WorkflowProgress {
     Moves(MoveProgress),
     Rolling(RollingProgress),
     Repair(RepairProgress),
+    Power(PowerProgress),
 }
 
 impl WorkflowProgress {
@@ -88,6 +103,7 @@ impl WorkflowProgress {
                 text
             }
             Self::Repair(progress) => format!("{} instance(s) not healthy", progress.states.len()),
+            Self::Power(progress) => format!("{} machine(s) switched", progress.switched.len()),
         }
     }
 }
@@ -100,6 +116,7 @@ pub enum WorkflowPreview {
     Moves,
     Rolling(RollingPreview),
     Repair(RepairPreview),
+    Power(PowerPreview),
 }
 
 /// The kind of a workflow, as users see it.
@@ -116,6 +133,10 @@ pub enum WorkflowKind {
     Upgrade,
     /// `harep`.
     Repair,
+    /// `gnt-cluster epo`.
+    PowerOff,
+    /// `gnt-cluster epo --on`.
+    PowerOn,
 }
 
 impl WorkflowKind {
@@ -128,6 +149,8 @@ impl WorkflowKind {
             Self::Maintenance => "maintenance",
             Self::Upgrade => "upgrade",
             Self::Repair => "repair",
+            Self::PowerOff => "power-off",
+            Self::PowerOn => "power-on",
         }
     }
 }

@@ -9,7 +9,7 @@ use gantry_model::workflows::{
 };
 
 use super::action::{Action, IDLE_WAIT, POLL_INTERVAL, Question, StepInput};
-use super::{moves, repair, rolling};
+use super::{moves, power, repair, rolling};
 
 /// How long a client can still claim a workflow whose start was not answered. This is longer than a
 /// client retries. With a higher value, a workflow that its user has given up on blocks others.
@@ -30,6 +30,7 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
         WorkflowSpec::Moves(plan) => moves::check(plan, state),
         WorkflowSpec::Rolling(spec) => rolling::check(spec, state),
         WorkflowSpec::Repair(spec) => repair::check(spec),
+        WorkflowSpec::Power(spec) => power::check(spec, state),
     }
 }
 
@@ -37,7 +38,7 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
 #[must_use]
 pub fn preview_question(spec: &WorkflowSpec, state: &ClusterState) -> Option<Question> {
     match spec {
-        WorkflowSpec::Moves(_) => None,
+        WorkflowSpec::Moves(_) | WorkflowSpec::Power(_) => None,
         WorkflowSpec::Rolling(_) => Some(Question::Health),
         WorkflowSpec::Repair(_) => repair::find_question(state),
     }
@@ -48,7 +49,8 @@ pub fn preview_question(spec: &WorkflowSpec, state: &ClusterState) -> Option<Que
 /// # Errors
 /// `WrongState` if it would stop at once, and `NotStarted` while the master is new.
 pub fn preview(spec: &WorkflowSpec, input: &StepInput) -> Result<WorkflowPreview, Fault> {
-    if input.awaits_reports() {
+    // The nodes of a power workflow may well be off, and an emergency cannot wait.
+    if input.awaits_reports() && !matches!(spec, WorkflowSpec::Power(_)) {
         let text = "the master is new and has not heard from all nodes yet";
         return Err(Fault::new(FaultCode::NotStarted, text));
     }
@@ -56,6 +58,7 @@ pub fn preview(spec: &WorkflowSpec, input: &StepInput) -> Result<WorkflowPreview
         WorkflowSpec::Moves(_) => WorkflowPreview::Moves,
         WorkflowSpec::Rolling(spec) => WorkflowPreview::Rolling(rolling::preview(spec, input)?),
         WorkflowSpec::Repair(spec) => WorkflowPreview::Repair(repair::preview(spec, input)),
+        WorkflowSpec::Power(spec) => WorkflowPreview::Power(power::preview(spec, input)),
     })
 }
 
@@ -74,6 +77,9 @@ pub fn step(record: &WorkflowRecord, input: &StepInput) -> Action {
         }
         (WorkflowSpec::Repair(spec), WorkflowProgress::Repair(progress)) => {
             repair::step(record, spec, progress, input)
+        }
+        (WorkflowSpec::Power(spec), WorkflowProgress::Power(progress)) => {
+            power::step(record, spec, progress, input)
         }
         _ => {
             let problem = WorkflowProblem::new("its progress belongs to another kind of workflow")

@@ -7,6 +7,7 @@
 mod action;
 mod dispatch;
 mod moves;
+mod power;
 mod repair;
 mod reporting;
 mod rolling;

@@ -2,5 +2,6 @@
 
 mod fixture;
 mod moves;
+mod power;
 mod repair;
 mod rolling;

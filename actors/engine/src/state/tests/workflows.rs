@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobId, Revision, WorkflowId};
-use gantry_model::units::Timestamp;
+use gantry_model::units::{Millis, Timestamp};
 use gantry_model::workflows::{
-    AbortMode, JobDefaults, MovePlan, WorkflowControl, WorkflowProblem, WorkflowSpec,
-    WorkflowStatus,
+    AbortMode, JobDefaults, MovePlan, PowerDirection, PowerSpec, WorkflowControl, WorkflowProblem,
+    WorkflowSpec, WorkflowStatus,
 };
 
 use super::sample::{Log, new_job, node, node_id, request_id};
@@ -177,4 +177,33 @@ fn a_recovery_pauses_the_workflows() {
     let workflow = start(&mut log, plan_for(2));
     let recovered = log.state.into_recovered(node_id(1), None, Revision(1_000), Timestamp(7));
     assert_eq!(recovered.expect("recovers").workflows[&workflow].status, WorkflowStatus::Paused);
+}
+
+fn power(direction: PowerDirection) -> WorkflowSpec {
+    WorkflowSpec::Power(PowerSpec {
+        direction,
+        nodes: vec![node(2).name],
+        oob_timeout: Millis(1_000),
+        shutdown_timeout: Millis(1_000),
+        power_delay: Millis(0),
+    })
+}
+
+#[test]
+fn a_power_off_pauses_the_other_workflows_until_it_has_ended() {
+    let mut log = Log::new();
+    let plan = start(&mut log, plan_for(2));
+    let power_off = start(&mut log, power(PowerDirection::Off));
+    let resume = WorkflowChange::Control {
+        workflow: plan,
+        request: request_id(1),
+        control: WorkflowControl::Resume,
+    };
+    assert_ne!(log.apply(to_command(&log, resume)), Applied::Done);
+    assert_eq!(log.state.workflows[&plan].status, WorkflowStatus::Paused);
+    assert!(log.state.check_workflow_conflicts(&power(PowerDirection::On)).is_err());
+
+    stop(&mut log, power_off, WorkflowStop::Succeeded);
+    assert!(log.state.check_workflow_conflicts(&power(PowerDirection::On)).is_ok());
+    control(&mut log, plan, 2, WorkflowControl::Resume);
 }
