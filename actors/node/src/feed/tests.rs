@@ -318,6 +318,7 @@ impl Leader {
 
 /// An event of the node, the network or the leader.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "the test queues only a few events")]
 enum SimEvent {
     Feed(FeedEvent),
     /// The n-th report in flight arrives.
