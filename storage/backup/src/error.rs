@@ -40,6 +40,12 @@ pub enum BackupError {
          prune` has succeeded"
     )]
     Pruning,
+    /// A prune has found that a listing lacks backups. Contains the id of an affected backup.
+    #[error(
+        "nothing is pruned, because two listings of the repository disagree about backup {0}; try \
+         again, and check the server unless another cluster has just removed backups"
+    )]
+    IncompleteListing(gantry_model::config::backups::BackupId),
     /// A prune cannot tell which blobs this backup needs.
     #[error("nothing is pruned while backup {0} is unreadable; `gantry backup forget` removes it")]
     Unreadable(gantry_model::config::backups::BackupId, #[source] Box<Self>),

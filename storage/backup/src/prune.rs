@@ -77,18 +77,22 @@ fn select_expired(
 }
 
 impl OpenRepository {
-    /// The backups that `selection` selects for removal, sorted.
+    /// The backups among `entries` that `selection` selects for removal, sorted.
     fn select_for_removal(
         &self,
+        mut entries: Vec<Entry>,
         selection: &PruneSelection,
         keep: Retention,
         time_zone: &TimeZoneName,
     ) -> Result<Vec<Entry>, BackupError> {
         let mut selected = match selection {
-            PruneSelection::Expired => select_expired(self.list_entries(None)?, keep, time_zone)?,
-            PruneSelection::Instance(name) => self.list_entries(Some(name))?,
+            PruneSelection::Expired => select_expired(entries, keep, time_zone)?,
+            PruneSelection::Instance(name) => {
+                let owner = self.keys.hash_name(name.as_str());
+                entries.retain(|entry| entry.owner == owner);
+                entries
+            }
             PruneSelection::Backups(ids) => {
-                let mut entries = self.list_entries(None)?;
                 entries.retain(|entry| ids.contains(&entry.id));
                 let is_ambiguous =
                     |id: &&BackupId| entries.iter().filter(|entry| entry.id == **id).count() > 1;
@@ -113,10 +117,11 @@ impl OpenRepository {
         keep: Retention,
         time_zone: &TimeZoneName,
     ) -> Result<Vec<BackupId>, BackupError> {
-        let mut selected = self.select_for_removal(selection, keep, time_zone)?;
+        let entries = self.list_entries(None)?;
+        let mut selected = self.select_for_removal(entries.clone(), selection, keep, time_zone)?;
         if *selection == PruneSelection::Expired {
             let mut spared = HashSet::new();
-            for entry in self.list_entries(None)? {
+            for entry in entries {
                 if selected.binary_search(&entry).is_err() && self.is_damaged(&entry)? {
                     spared.insert((entry.owner, entry.series));
                 }
@@ -125,22 +130,35 @@ impl OpenRepository {
         }
         Ok(selected.into_iter().map(|entry| entry.id).collect())
     }
+
+    /// Lists all backups. Fails unless they include those of an `earlier` listing, because a
+    /// listing that lacks one backup may lack others too.
+    fn list_entries_again(&self, earlier: &[Entry]) -> Result<Vec<Entry>, BackupError> {
+        let entries = self.list_entries(None)?;
+        match earlier.iter().find(|entry| entries.binary_search(entry).is_err()) {
+            Some(missing) => Err(BackupError::IncompleteListing(missing.id)),
+            None => Ok(entries),
+        }
+    }
 }
 
 impl PruneOperation {
     /// Selects the backups and marks the repository as being pruned.
     ///
     /// # Errors
-    /// [`BackupError::Settings`] if an id is ambiguous or the time zone is unknown, and
-    /// [`BackupError::Io`] if the repository is unreachable.
+    /// [`BackupError::Settings`] if an id is ambiguous or the time zone is unknown,
+    /// [`BackupError::Io`] if the repository is unreachable, and
+    /// [`BackupError::IncompleteListing`] if a backup disappears from its listing.
     pub fn new(
         repository: OpenRepository,
         selection: &PruneSelection,
         keep: Retention,
         time_zone: &TimeZoneName,
     ) -> Result<Self, BackupError> {
+        let listed = repository.list_entries(None)?;
         // A repeated call finds that its backups are already gone, which is not an error.
-        let to_remove = repository.select_for_removal(selection, keep, time_zone)?;
+        let to_remove =
+            repository.select_for_removal(listed.clone(), selection, keep, time_zone)?;
         let mut prune = Self {
             marker: repository.begin_pruning()?,
             repository: Arc::new(repository),
@@ -158,7 +176,7 @@ impl PruneOperation {
             n_freed: 0,
         };
         // A backup that finishes after this listing sees the marker and removes itself.
-        let entries = prune.repository.list_entries(None);
+        let entries = prune.repository.list_entries_again(&listed);
         prune.unmarked = entries.inspect_err(|_| drop(prune.abandon()))?;
         prune.unmarked.retain(|entry| prune.to_remove.binary_search(entry).is_err());
         prune.n_kept = prune.unmarked.len();
@@ -183,6 +201,10 @@ impl PruneOperation {
 
     /// Builds the verification that must pass before backups of this series expire.
     fn prepare_verification(&self, series: &Series) -> Result<VerifyOperation, BackupError> {
+        // Every retention rule keeps the latest backup. Without one, nothing would be verified.
+        let Some(latest) = series.kept.last() else {
+            return Err(BackupError::IncompleteListing(series.expired[0].id));
+        };
         let mut backups = Vec::new();
         for entry in &series.kept {
             if self.repository.is_damaged(entry)? {
@@ -195,7 +217,7 @@ impl PruneOperation {
         } else {
             HashSet::new()
         };
-        backups.extend(series.kept.last().cloned());
+        backups.push(latest.clone());
         backups.dedup();
         Ok(VerifyOperation::from_entries(Arc::clone(&self.repository), backups, shared))
     }

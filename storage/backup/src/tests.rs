@@ -3,6 +3,8 @@
 //! With `GANTRY_TEST_S3=LOCATION,ACCESS_KEY,SECRET_KEY` they use that bucket instead.
 //! `tests/lab/scripts/s3` runs them this way against Ceph's gateway.
 
+mod faults;
+
 use std::io::{self, Read, Write};
 use std::ops::Range;
 

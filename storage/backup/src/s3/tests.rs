@@ -406,7 +406,7 @@ fn a_listed_name_addresses_the_same_object() {
 #[test]
 fn directories_are_not_taken_for_objects() {
     let subdirectory = "<CommonPrefixes><Prefix>main/backups/b/</Prefix></CommonPrefixes>";
-    let reply = page(&["main/backups/", "main/backups/a"], subdirectory);
+    let reply = page(&["main/backups/", "main/backups/a"], &format!("{subdirectory}{LAST_PAGE}"));
     assert_eq!(list_backups(vec![reply]).expect("listed"), ["a", "b/"]);
 }
 
@@ -443,6 +443,26 @@ fn a_truncated_listing_without_a_token_fails() {
 }
 
 #[test]
+fn a_page_must_say_whether_it_is_the_last() {
+    for ending in ["", "<IsTruncated/>", "<IsTruncated>maybe</IsTruncated>"] {
+        assert_fails(list_backups(vec![page(&["main/backups/a"], ending)]), "not a valid list");
+    }
+}
+
+#[test]
+fn a_page_must_have_at_least_the_keys_that_it_counts() {
+    let subdirectory = "<CommonPrefixes><Prefix>main/backups/b/</Prefix></CommonPrefixes>";
+    let list_with = |n_keys: usize| {
+        let ending = format!("{subdirectory}<KeyCount>{n_keys}</KeyCount>{LAST_PAGE}");
+        list_backups(vec![page(&["main/backups/a"], &ending)])
+    };
+    for n_keys in 0..=2 {
+        assert_eq!(list_with(n_keys).expect("listed"), ["a", "b/"]);
+    }
+    assert_fails(list_with(3), "incomplete");
+}
+
+#[test]
 fn a_token_on_the_last_page_is_ignored() {
     for token in ["", "unused"] {
         let ending = format!("{LAST_PAGE}<NextContinuationToken>{token}</NextContinuationToken>");
@@ -474,7 +494,7 @@ fn a_location_is_empty_only_if_it_has_nothing_but_its_marker() {
     assert!(!is_empty(vec![page(&[], &continues_at("next")), page(&["main/a"], LAST_PAGE)]));
     for prefix in ["main/blobs/", "main//"] {
         let subdirectory = format!("<CommonPrefixes><Prefix>{prefix}</Prefix></CommonPrefixes>");
-        assert!(!is_empty(vec![page(&[], &subdirectory)]));
+        assert!(!is_empty(vec![page(&[], &format!("{subdirectory}{LAST_PAGE}"))]));
     }
 }
 

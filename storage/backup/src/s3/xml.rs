@@ -49,11 +49,25 @@ pub(super) fn read_continuation(body: &[u8]) -> Result<Continuation, S3Error> {
     if !root.has_tag_name("ListBucketResult") {
         return Err(S3Error::NotAListing);
     }
-    match (child_text(root, "IsTruncated"), child_text(root, "NextContinuationToken")) {
-        ("false", _) | ("", "") => Ok(Continuation::End),
-        (_, "") => Err(S3Error::TruncatedListing),
-        (_, token) => Ok(Continuation::Token(token.to_owned())),
+    if lacks_entries(root) {
+        return Err(S3Error::TruncatedListing);
     }
+    match (child_text(root, "IsTruncated"), child_text(root, "NextContinuationToken")) {
+        ("false", _) => Ok(Continuation::End),
+        ("true", "") => Err(S3Error::TruncatedListing),
+        ("true", token) => Ok(Continuation::Token(token.to_owned())),
+        _ => Err(S3Error::NotAListing),
+    }
+}
+
+/// Whether a page has fewer entries than its `KeyCount` says. More are accepted: AWS and Ceph count
+/// common prefixes, but other servers do not, and old versions of SeaweedFS report 0.
+fn lacks_entries(page: Node<'_, '_>) -> bool {
+    let entries = page
+        .children()
+        .filter(|child| child.has_tag_name("Contents") || child.has_tag_name("CommonPrefixes"));
+    let n_entries = entries.count();
+    child_text(page, "KeyCount").parse::<usize>().is_ok_and(|n_keys| n_keys > n_entries)
 }
 
 #[cfg(test)]
