@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::error::{BackupError, io_error};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};
+use crate::pending::Change;
 use crate::repository::{Entry, Header, OpenRepository, PruneMarker, StoredDisk, blob_name};
 use crate::seal::BlobId;
 use crate::source::Source;
@@ -48,7 +49,8 @@ impl BaseBackup {
     ///
     /// # Errors
     /// [`BackupError::Io`] if the repository is unreachable, [`BackupError::Pruning`] during a
-    /// prune, and [`BackupError::Settings`] if the latest backup is dated after `id`.
+    /// prune, [`BackupError::Unconfirmed`] while a request of a prune may still remove a blob, and
+    /// [`BackupError::Settings`] if the latest backup is dated after `id`.
     pub fn find(
         repository: &OpenRepository,
         instance: &InstanceName,
@@ -57,6 +59,7 @@ impl BaseBackup {
     ) -> Result<Self, BackupError> {
         let pruning = Some(repository.read_prune_marker()?).filter(|marker| !marker.is_active);
         let pruning = pruning.ok_or(BackupError::Pruning)?;
+        repository.check_not_pending(Change::Sweep)?;
         let empty =
             Self { id: None, disks: Vec::new(), pruning, rewrites_blobs: full, warning: None };
         let Some(entry) = repository.list_entries(Some(instance))?.pop() else { return Ok(empty) };
@@ -327,8 +330,8 @@ impl CreateOperation {
             }
         };
         check_not_pruned()?;
-        if let Err(error) = repository.write(&name, &self.header).and_then(|()| check_not_pruned())
-        {
+        let written = repository.write_as_pending(Change::Commit, &name, &self.header);
+        if let Err(error) = written.and_then(|()| check_not_pruned()) {
             repository.store.remove(&name).map_err(io_error("remove", &name))?;
             return Err(error);
         }

@@ -102,6 +102,10 @@ impl Store for Directory {
         Ok(())
     }
 
+    fn n_unconfirmed(&self) -> Option<u64> {
+        None
+    }
+
     fn n_workers(&self) -> usize {
         4
     }

@@ -40,6 +40,18 @@ pub enum BackupError {
          prune` has succeeded"
     )]
     Pruning,
+    /// An earlier request may still take effect, and would then damage this operation's work.
+    #[error(
+        "the server has not confirmed an earlier {change}, which may still take effect; try again \
+         after {}",
+        .until.to_utc_text()
+    )]
+    Unconfirmed {
+        /// What the request does, such as `removal of unused blobs`.
+        change: &'static str,
+        /// When the server no longer accepts the request.
+        until: gantry_model::units::Timestamp,
+    },
     /// A prune has found that a listing lacks backups. Contains the id of an affected backup.
     #[error(
         "nothing is pruned, because two listings of the repository disagree about backup {0}; try \

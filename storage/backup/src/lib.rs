@@ -17,6 +17,7 @@ mod error;
 mod map;
 mod nbd;
 mod nbd_server;
+mod pending;
 mod prune;
 mod reader;
 mod repository;

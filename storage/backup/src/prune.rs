@@ -10,9 +10,9 @@ use std::sync::Arc;
 use gantry_model::config::backups::{BackupId, PruneSelection, Retention};
 use gantry_model::rpc::progress::Activity;
 use gantry_model::schedule::TimeZoneName;
-use uuid::Uuid;
 
 use crate::error::{BackupError, io_error};
+use crate::pending::Change;
 use crate::repository::{BACKUPS_DIR, Entry, Header, OpenRepository, PruneMarker, blob_name};
 use crate::seal::BlobId;
 use crate::store::{blob_directories, map_in_parallel};
@@ -147,14 +147,16 @@ impl PruneOperation {
     ///
     /// # Errors
     /// [`BackupError::Settings`] if an id is ambiguous or the time zone is unknown,
-    /// [`BackupError::Io`] if the repository is unreachable, and
-    /// [`BackupError::IncompleteListing`] if a backup disappears from its listing.
+    /// [`BackupError::Io`] if the repository is unreachable, [`BackupError::Unconfirmed`] while an
+    /// earlier write may still take effect, and [`BackupError::IncompleteListing`] if a backup
+    /// disappears from its listing.
     pub fn new(
         repository: OpenRepository,
         selection: &PruneSelection,
         keep: Retention,
         time_zone: &TimeZoneName,
     ) -> Result<Self, BackupError> {
+        repository.check_not_pending(Change::Commit)?;
         let listed = repository.list_entries(None)?;
         // A repeated call finds that its backups are already gone, which is not an error.
         let to_remove =
@@ -255,7 +257,8 @@ impl PruneOperation {
         Ok(())
     }
 
-    fn remove(&mut self, names: impl Iterator<Item = String> + Send) -> Result<(), BackupError> {
+    /// Removes objects, and returns how many.
+    fn remove(&mut self, names: impl Iterator<Item = String> + Send) -> Result<usize, BackupError> {
         // Another prune has taken over, and may have allowed backups to start again.
         if self.repository.read_prune_marker()? != self.marker {
             return Err(BackupError::Pruning);
@@ -266,7 +269,24 @@ impl PruneOperation {
         }
         let store = &self.repository.store;
         let remove = |name: String| store.remove(&name).map_err(io_error("remove", &name));
-        map_in_parallel(store.n_workers(), names, remove).map(drop)
+        map_in_parallel(store.n_workers(), names, remove).map(|removed| removed.len())
+    }
+
+    /// Removes the next unused blobs. The prune marker is checked after the pending marker is
+    /// written, so a backup sees the latter even if another prune takes over and ends meanwhile.
+    fn remove_unused(&mut self) -> Result<(), BackupError> {
+        let repository = Arc::clone(&self.repository);
+        // Otherwise a crash could bring a header back without its blobs.
+        repository.store.flush(BACKUPS_DIR).map_err(io_error("flush", BACKUPS_DIR))?;
+        repository.run_as_pending(Change::Sweep, |deadline| {
+            let mut unused = std::mem::take(&mut self.unused);
+            let next =
+                std::iter::from_fn(|| if deadline.has_passed() { None } else { unused.pop() });
+            let n_removed = self.remove(next.take(OBJECTS_PER_STEP))?;
+            self.n_freed += n_removed;
+            self.unused = unused;
+            Ok(())
+        })
     }
 
     fn mark_blobs(&mut self, entry: &Entry) -> Result<(), BackupError> {
@@ -326,11 +346,7 @@ impl BackupOperation for PruneOperation {
                 marked => marked?,
             }
         } else if !self.unused.is_empty() {
-            let next = self.unused.split_off(self.unused.len().saturating_sub(OBJECTS_PER_STEP));
-            self.n_freed += next.len();
-            // Otherwise a crash could bring a header back without its blobs.
-            self.repository.store.flush(BACKUPS_DIR).map_err(io_error("flush", BACKUPS_DIR))?;
-            self.remove(next.into_iter())?;
+            self.remove_unused()?;
         } else if let Some(directory) = self.unswept.pop() {
             self.find_unused(&directory)?;
         } else {
@@ -355,6 +371,6 @@ impl BackupOperation for PruneOperation {
         if self.repository.read_prune_marker()? != self.marker {
             return Ok(());
         }
-        self.repository.set_prune_marker(PruneMarker { is_active: false, token: Uuid::new_v4() })
+        self.repository.end_pruning()
     }
 }

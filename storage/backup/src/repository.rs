@@ -20,6 +20,7 @@ use uuid::Uuid;
 use crate::directory::Directory;
 use crate::error::{BackupError, io_error};
 use crate::map::DiskMap;
+use crate::pending::Change;
 use crate::s3::{Credentials, S3};
 use crate::seal::{BlobId, Keys};
 use crate::store::{BufferPool, Store, map_in_parallel};
@@ -288,6 +289,12 @@ impl OpenRepository {
         }
     }
 
+    /// Allows backups again.
+    pub(crate) fn end_pruning(&self) -> RepositoryResult {
+        let marker = PruneMarker { is_active: false, token: Uuid::new_v4() };
+        self.write_as_pending(Change::Commit, PRUNE_MARKER, &marker)
+    }
+
     /// Flags a backup as damaged, for the catalog, the next prune and the next backup.
     pub(crate) fn record_damage(&self, entry: &Entry) -> RepositoryResult {
         self.write(&entry.damage_marker(), &())?;
@@ -307,7 +314,7 @@ impl OpenRepository {
         Ok(blobs)
     }
 
-    pub(crate) fn set_prune_marker(&self, pruning: PruneMarker) -> RepositoryResult {
+    fn set_prune_marker(&self, pruning: PruneMarker) -> RepositoryResult {
         self.write(PRUNE_MARKER, &pruning)
     }
 

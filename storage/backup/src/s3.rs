@@ -12,6 +12,8 @@ mod xml;
 
 use std::collections::HashSet;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use gantry_http::Trust;
@@ -69,6 +71,8 @@ pub(crate) struct S3 {
     bucket: AmazonS3,
     /// Empty, or ending with a slash.
     prefix: String,
+    /// Shared with the [`CheckedClient`], which sees each attempt.
+    n_unconfirmed: Arc<AtomicU64>,
     runtime: BackgroundRuntime,
 }
 
@@ -96,6 +100,7 @@ impl S3 {
         } else {
             location.endpoint.to_owned()
         };
+        let n_unconfirmed = Arc::new(AtomicU64::new(0));
         // Unlike `from_env`, `new` ignores the environment. With explicit keys, `object_store` does
         // not ask a metadata service either.
         let bucket = AmazonS3Builder::new()
@@ -107,13 +112,17 @@ impl S3 {
             .with_virtual_hosted_style_request(location.is_virtual_hosted)
             // Otherwise even one object is removed with DeleteObjects, which some servers lack.
             .with_disable_bulk_delete(true)
-            .with_http_connector(CheckedClient(client))
+            .with_http_connector(CheckedClient {
+                client,
+                n_unconfirmed: Arc::clone(&n_unconfirmed),
+            })
             .with_retry(retry)
             .build()
             .map_err(S3Error::from)?;
         Ok(Self {
             bucket,
             prefix: location.prefix.split_terminator('/').flat_map(|part| [part, "/"]).collect(),
+            n_unconfirmed,
             runtime: BackgroundRuntime::start()?,
         })
     }
@@ -264,7 +273,8 @@ impl Store for S3 {
     }
 
     fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>> {
-        let directory = format!("{}{directory}/", self.prefix);
+        let separator = if directory.is_empty() { "" } else { "/" };
+        let directory = format!("{}{directory}{separator}", self.prefix);
         Ok(self.list_names(&directory, prefix, usize::MAX)?)
     }
 
@@ -275,6 +285,10 @@ impl Store for S3 {
 
     fn clean(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    fn n_unconfirmed(&self) -> Option<u64> {
+        Some(self.n_unconfirmed.load(Ordering::SeqCst))
     }
 
     fn n_workers(&self) -> usize {

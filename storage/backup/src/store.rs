@@ -22,7 +22,8 @@ pub(crate) trait Store: Send + Sync {
     /// Removes an object. Succeeds if there is no such object.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Lists the names in `directory` that start with `prefix`, without the directory.
+    /// Lists the names in `directory` that start with `prefix`, without the directory. An empty
+    /// `directory` is the top level.
     fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>>;
 
     /// Makes all changes in a directory durable, including those of other processes.
@@ -30,6 +31,10 @@ pub(crate) trait Store: Send + Sync {
 
     /// Removes temporary files that interrupted writers have left.
     fn clean(&self) -> io::Result<()>;
+
+    /// How many attempts to write or remove an object have ended with an unknown outcome, even if a
+    /// retry has succeeded. `None` if no change can take effect after its call has returned.
+    fn n_unconfirmed(&self) -> Option<u64>;
 
     /// How many requests should be in flight at once.
     fn n_workers(&self) -> usize;

@@ -1,9 +1,12 @@
 //! The HTTP client that `object_store` uses, which reads and checks each response first.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use futures_util::TryStreamExt;
 use futures_util::future::BoxFuture;
-use gantry_http::reqwest::Client;
 use gantry_http::reqwest::header::{CONTENT_LENGTH, HeaderValue};
+use gantry_http::reqwest::{Client, StatusCode};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
@@ -19,13 +22,21 @@ use crate::store::OBJECT_BYTES_MAX;
 /// With a plain client, `object_store` would read bodies of any size and retry after a certificate
 /// error. It would not retry a DELETE that timed out, or a listing that broke off.
 #[derive(Clone, Debug)]
-pub(super) struct CheckedClient(pub(super) Client);
+pub(super) struct CheckedClient {
+    pub(super) client: Client,
+    /// Counts the attempts to change an object that may still take effect.
+    pub(super) n_unconfirmed: Arc<AtomicU64>,
+}
 
 impl CheckedClient {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, S3Error> {
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
-        let response = HttpService::call(&self.0, request).await?;
-        let (mut head, body) = response.into_parts();
+        let is_change = !request.method().is_safe();
+        let response = HttpService::call(&self.client, request).await;
+        if is_change && is_outcome_unknown(&response) {
+            self.n_unconfirmed.fetch_add(1, Ordering::SeqCst);
+        }
+        let (mut head, body) = response?.into_parts();
         let body = read_body(body).await?;
         if !head.status.is_success() {
             let code = xml::read_error_code(&body);
@@ -37,6 +48,18 @@ impl CheckedClient {
         // `object_store` requires this header, which is missing if a proxy sends chunks.
         head.headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
         Ok(HttpResponse::from_parts(head, HttpResponseBody::from(body)))
+    }
+}
+
+/// Whether the request may still be on its way. A proxy can report an error and deliver it later.
+fn is_outcome_unknown(response: &Result<HttpResponse, HttpError>) -> bool {
+    match response {
+        Ok(response) => {
+            response.status().is_server_error() || response.status() == StatusCode::REQUEST_TIMEOUT
+        }
+        Err(error) => {
+            !matches!(error.kind(), HttpErrorKind::Connect | HttpErrorKind::InvalidRequest)
+        }
     }
 }
 
@@ -53,7 +76,7 @@ async fn read_body(body: HttpResponseBody) -> Result<Vec<u8>, S3Error> {
 }
 
 /// `object_store` retries the kind `Request` for every method, and never retries `Unknown`. All of
-/// our requests are safe to repeat.
+/// our requests are safe to repeat; [`crate::pending`] deals with attempts that arrive late.
 fn to_http_error(error: S3Error) -> HttpError {
     let kind = if error.is_transient() { HttpErrorKind::Request } else { HttpErrorKind::Unknown };
     HttpError::new(kind, error)

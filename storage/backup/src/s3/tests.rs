@@ -331,6 +331,31 @@ fn every_operation_is_retried_after_a_timeout() {
 }
 
 #[test]
+fn a_change_without_a_clear_answer_is_counted_even_if_its_retry_succeeds() {
+    for failure in [response(504, ""), response(408, ""), Reply::Send(String::new())] {
+        let script = vec![failure.clone(), response(204, ""), failure, response(200, "")];
+        let store = Server::start(script).store();
+        store.remove("a").expect("retried");
+        assert_eq!(store.n_unconfirmed(), Some(1));
+        store.put("a", b"content").expect("retried");
+        assert_eq!(store.n_unconfirmed(), Some(2));
+    }
+}
+
+#[test]
+fn reads_and_refused_changes_are_not_counted_as_unconfirmed() {
+    let script = vec![response(504, ""), response(200, ""), response(429, ""), response(204, "")];
+    let store = Server::start(script).store();
+    store.get("a").expect("retried");
+    store.remove("a").expect("retried");
+    assert_eq!(store.n_unconfirmed(), Some(0));
+
+    let unreachable = open("s3:http://127.0.0.1:1/bucket", test_client(), N_RETRIES);
+    assert_fails(unreachable.remove("a"), "the connection failed");
+    assert_eq!(unreachable.n_unconfirmed(), Some(0));
+}
+
+#[test]
 fn retries_end() {
     let server = Server::start(vec![error_response(429, "SlowDown")]);
     assert_fails(server.store().put("a", b""), "429 Too Many Requests SlowDown");
@@ -392,6 +417,13 @@ fn a_listing_sends_a_partial_name_and_follows_all_pages() {
         format!("GET /bucket?continuation-token=third&{query}"),
     ];
     assert_eq!(server.request_lines(), expected);
+}
+
+#[test]
+fn the_top_level_can_be_listed() {
+    let server = Server::start(vec![page(&["main/ab1"], LAST_PAGE)]);
+    assert_eq!(server.store().list("", "ab").expect("listed"), ["ab1"]);
+    assert!(server.request_lines()[0].contains("&prefix=main%2Fab&"));
 }
 
 #[test]
