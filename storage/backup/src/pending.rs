@@ -38,6 +38,8 @@ pub(crate) enum Change {
     /// The last write of a backup or a prune. A late header could name blobs that are gone, and a
     /// late prune marker could hide the next prune from a backup. It holds up prunes.
     Commit,
+    /// A write of the keyring, which would drop the keys of a newer one. It holds up the next one.
+    Keyring,
 }
 
 impl Change {
@@ -45,6 +47,7 @@ impl Change {
         match self {
             Self::Sweep => "pending-sweep-",
             Self::Commit => "pending-commit-",
+            Self::Keyring => "pending-keyring-",
         }
     }
 
@@ -52,6 +55,7 @@ impl Change {
         match self {
             Self::Sweep => "removal of unused blobs",
             Self::Commit => "write at the end of a backup or a prune",
+            Self::Keyring => "write of the repository's keys",
         }
     }
 }

@@ -175,18 +175,21 @@ impl OpenRepository {
     /// Creates a repository and returns true. If it exists, checks the key and returns false.
     ///
     /// # Errors
-    /// As for [`Self::open`], and [`BackupError::NotEmpty`] if the location has other content.
+    /// As for [`Self::open`], [`BackupError::NotEmpty`] if the location has other content, and
+    /// [`BackupError::Unconfirmed`] while an earlier attempt may still take effect.
     pub fn create(repository: &Repository) -> RepositoryResult<bool> {
         let location = match Self::open(repository) {
             Err(BackupError::NoRepository(location)) => location,
             opened => return opened.map(|_| false),
         };
         let opened = Self::open_unchecked(repository)?;
+        // The marker of a failed attempt would count as other content.
+        opened.check_not_pending(Change::Keyring)?;
         if !opened.store.create().map_err(io_error("create", &location))? {
             return Err(BackupError::NotEmpty(location));
         }
         let keys = Keys::generate().map_err(io_error("create", &location))?;
-        opened.write_keyring(&Keyring { format: FORMAT_VERSION, id: Uuid::new_v4(), keys })?;
+        Self { id: Uuid::new_v4(), keys, ..opened }.write_keyring(&repository.key)?;
         Self::open(repository)?.set_prune_marker(PruneMarker::default()).map(|()| true)
     }
 
@@ -194,9 +197,10 @@ impl OpenRepository {
     ///
     /// # Errors
     /// As for [`Self::open`]; [`BackupError::WrongKey`] means that neither key opens it.
+    /// [`BackupError::Unconfirmed`] while an earlier write of the keyring may still take effect.
     pub fn change_key(repository: &Repository, new: &SecretParams) -> RepositoryResult {
         let changed = Repository { key: new.clone(), ..repository.clone() };
-        let Self { id, keys, .. } = match Self::open(&changed) {
+        let opened = match Self::open(&changed) {
             Err(BackupError::WrongKey(_)) => {
                 let mut opened = Self::open(repository)?;
                 opened.keys.rotate().map_err(io_error("change", "the key"))?;
@@ -204,13 +208,17 @@ impl OpenRepository {
             }
             opened => opened?,
         };
-        Self::open_unchecked(&changed)?.write_keyring(&Keyring { format: FORMAT_VERSION, id, keys })
+        opened.write_keyring(new)
     }
 
-    /// Writes two copies, because no backup can be read without the keyring.
-    fn write_keyring(&self, keyring: &Keyring) -> RepositoryResult {
-        self.write(KEYRING, keyring)?;
-        self.write(KEYRING_COPY, keyring)
+    /// Stores the repository's id and keys, encrypted with `key`. Writes two copies, because no
+    /// backup can be read without the keyring.
+    pub(crate) fn write_keyring(mut self, key: &SecretParams) -> RepositoryResult {
+        self.check_not_pending(Change::Keyring)?;
+        let keys = std::mem::replace(&mut self.keys, keyring_keys(key)?);
+        let keyring = Keyring { format: FORMAT_VERSION, id: self.id, keys };
+        self.write_as_pending(Change::Keyring, KEYRING, &keyring)?;
+        self.write_as_pending(Change::Keyring, KEYRING_COPY, &keyring)
     }
 
     /// The repository's unique id, which does not depend on its name.

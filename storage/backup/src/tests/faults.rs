@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{BackupId, PruneSelection, Retention};
 
-use super::{Fixture, run, web1};
+use super::{Fixture, other_key, run, web1};
 use crate::repository::BACKUPS_DIR;
 use crate::store::Store;
 use crate::{
@@ -215,4 +215,25 @@ fn no_prune_begins_while_the_end_of_the_previous_one_may_still_arrive() {
     prune_with(&fixture, Fault::Unconfirmed("pruning"), &PruneSelection::Expired).expect("pruned");
     assert_unconfirmed(prune_with(&fixture, Fault::None, &PruneSelection::Expired));
     back_up_with(&fixture, Fault::None).expect("stored");
+}
+
+#[test]
+fn the_key_is_not_changed_while_an_earlier_keyring_may_still_arrive() {
+    for fault in [
+        Fault::Unconfirmed("repository"),
+        Fault::Unconfirmed("repository-copy"),
+        Fault::Crash("repository-copy"),
+    ] {
+        let mut fixture = Fixture::new();
+        let first_key = fixture.repository.key.clone();
+        let written = open_with(&fixture, fault).write_keyring(&other_key());
+        assert_eq!(written.is_err(), matches!(fault, Fault::Crash(_)));
+        fixture.repository.key = other_key();
+        assert_unconfirmed(open_with(&fixture, Fault::None).write_keyring(&first_key));
+        back_up_with(&fixture, Fault::None).expect("stored");
+
+        expire_pending_markers(&fixture);
+        open_with(&fixture, Fault::None).write_keyring(&first_key).expect("written");
+        assert_eq!(list_pending_markers(&fixture), [""; 0]);
+    }
 }
