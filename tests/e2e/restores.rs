@@ -134,6 +134,25 @@ fn after_a_change_of_the_key_only_the_new_one_opens_the_repository() {
 }
 
 #[test]
+fn the_cluster_still_opens_a_repository_after_failed_key_changes() {
+    let cluster = with_instance(1);
+    back_up(&cluster, "first");
+    let change = |file: &str| {
+        format!("repository modify --new-key-file {} main", path_str(&cluster.dir.join(file)))
+    };
+    // Each change replaces the keyring, and then fails to replace its copy.
+    let copy = cluster.dir.join("main/repository-copy");
+    std::fs::remove_file(&copy).and_then(|()| std::fs::create_dir(&copy)).expect("replaced");
+    for file in ["second.key", "third.key"] {
+        assert!(run(&cluster, &change(file)).failure(1).contains("repository-copy"));
+        back_up(&cluster, file);
+    }
+    std::fs::remove_dir(&copy).expect("removed");
+    cluster.run_line(&change("fourth.key"));
+    cluster.run_line("backup verify");
+}
+
+#[test]
 fn a_copy_can_get_another_address() {
     let cluster = with_instance(1);
     cluster.run_line("instance modify --no-hotplug --net add:ip=203.0.113.5 web1.t");

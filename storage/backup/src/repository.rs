@@ -149,7 +149,16 @@ impl OpenRepository {
         })
     }
 
-    /// Opens an existing repository.
+    /// Reads one copy of the keyring. It counts as damaged if none of the keys opens it.
+    fn read_keyring(&self, name: &str, possible_keys: &[Keys]) -> RepositoryResult<Keyring> {
+        let object = self.store.get(name).map_err(io_error("read", name))?;
+        let object = object.ok_or_else(|| BackupError::Missing(name.to_owned()))?;
+        let text = possible_keys.iter().find_map(|keys| keys.open(name, object.clone()));
+        text.and_then(|text| serde_json::from_slice(&text).ok())
+            .ok_or_else(|| BackupError::Damaged(name.to_owned()))
+    }
+
+    /// Opens an existing repository with its key or one of its pending keys.
     ///
     /// # Errors
     /// [`BackupError::NoRepository`], [`BackupError::WrongKey`], [`BackupError::Io`] if it is
@@ -157,8 +166,13 @@ impl OpenRepository {
     pub fn open(repository: &Repository) -> RepositoryResult<Self> {
         let opened = Self::open_unchecked(repository)?;
         let location = repository.place.clone();
-        let keyring = opened.read(KEYRING).or_else(|error| {
-            if error.is_data_loss() { opened.read(KEYRING_COPY).or(Err(error)) } else { Err(error) }
+        let possible_keys: Vec<Keys> =
+            repository.possible_keys().map(keyring_keys).collect::<RepositoryResult<_>>()?;
+        // After a failed key change, the copy may lack the newest key for objects. So it is only
+        // read if no key opens the original.
+        let read = |name: &str| opened.read_keyring(name, &possible_keys);
+        let keyring = read(KEYRING).or_else(|error| {
+            if error.is_data_loss() { read(KEYRING_COPY).or(Err(error)) } else { Err(error) }
         });
         match keyring {
             Ok(Keyring { format: FORMAT_VERSION, id, keys }) => Ok(Self { id, keys, ..opened }),
@@ -196,18 +210,13 @@ impl OpenRepository {
     /// Makes `new` the only key that opens the repository. Safe to repeat.
     ///
     /// # Errors
-    /// As for [`Self::open`]; [`BackupError::WrongKey`] means that neither key opens it.
+    /// As for [`Self::open`]; [`BackupError::WrongKey`] means that not even `new` opens it.
     /// [`BackupError::Unconfirmed`] while an earlier write of the keyring may still take effect.
     pub fn change_key(repository: &Repository, new: &SecretParams) -> RepositoryResult {
-        let changed = Repository { key: new.clone(), ..repository.clone() };
-        let opened = match Self::open(&changed) {
-            Err(BackupError::WrongKey(_)) => {
-                let mut opened = Self::open(repository)?;
-                opened.keys.rotate().map_err(io_error("change", "the key"))?;
-                opened
-            }
-            opened => opened?,
-        };
+        let mut repository = repository.clone();
+        repository.pending_keys.push(new.clone());
+        let mut opened = Self::open(&repository)?;
+        opened.keys.rotate().map_err(io_error("change", "the key"))?;
         opened.write_keyring(new)
     }
 

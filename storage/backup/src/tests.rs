@@ -507,6 +507,22 @@ fn a_new_key_opens_all_backups_and_the_old_one_none_of_the_new() {
 }
 
 #[test]
+fn backups_after_a_half_finished_key_change_survive_the_next_change() {
+    let mut fixture = Fixture::new();
+    let store = fixture.open().store;
+    let old_copy = store.get("repository-copy").expect("read").expect("exists");
+    OpenRepository::change_key(&fixture.repository, &other_key()).expect("changed");
+    store.put("repository-copy", &old_copy).expect("written");
+    fixture.repository.pending_keys.push(other_key());
+    fixture.back_up(1, b"content");
+
+    // The old key still opens the copy, which lacks the key of that backup.
+    OpenRepository::change_key(&fixture.repository, &fixture.repository.key).expect("changed");
+    fixture.repository.pending_keys.clear();
+    assert_eq!(fixture.restore(1, 7).expect("restored"), b"content");
+}
+
+#[test]
 fn a_damaged_keyring_is_read_from_its_copy() {
     let fixture = Fixture::new();
     fixture.back_up(1, &random_bytes(1, MIB));

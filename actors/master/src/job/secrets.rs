@@ -46,8 +46,13 @@ pub(crate) async fn unseal_repository(
     context: &MasterContext,
     repository: &Repository,
 ) -> Result<Repository, Fault> {
+    let mut pending_keys = Vec::new();
+    for key in &repository.pending_keys {
+        pending_keys.push(SecretParams::from(unseal_params(context, key).await?.keep_only(&[KEY])));
+    }
     Ok(Repository {
         key: unseal_params(context, &repository.key).await?.keep_only(&[KEY]).into(),
+        pending_keys,
         credentials: unseal_params(context, &repository.credentials)
             .await?
             .keep_only(&[ACCESS_KEY, SECRET_KEY])
@@ -62,7 +67,8 @@ pub(crate) async fn seal_repository(
     repository: &mut Repository,
 ) -> Result<Vec<ConfigDelta>, Fault> {
     let mut deltas = Vec::new();
-    for params in [&mut repository.key, &mut repository.credentials] {
+    let secrets = [&mut repository.key, &mut repository.credentials];
+    for params in secrets.into_iter().chain(&mut repository.pending_keys) {
         let name = SecretName(format!("repository/{}", context.system.platform().random_uuid()));
         let Some(values) = params.take_plaintext(name.clone()) else { continue };
         let sealing = context.with_signer("seal the key of a repository", move |keys, state| {
@@ -76,8 +82,8 @@ pub(crate) async fn seal_repository(
     Ok(deltas)
 }
 
-/// Unseals a repository and replaces the operator's key with the node key. Returns the operator's
-/// key.
+/// Unseals a repository and replaces the operator's keys with node keys. Returns the operator's
+/// current key.
 async fn unseal_for_node(
     context: &MasterContext,
     repository: &mut Repository,
@@ -85,6 +91,10 @@ async fn unseal_for_node(
     *repository = unseal_repository(context, repository).await?;
     let key = unseal_key(context, &repository.key).await?;
     repository.key = node_key(&key);
+    for pending in &mut repository.pending_keys {
+        let pending_key = unseal_key(context, pending).await?;
+        *pending = node_key(&pending_key);
+    }
     Ok(key)
 }
 

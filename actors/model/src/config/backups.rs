@@ -15,6 +15,10 @@ use crate::units::{MiB, Timestamp};
 /// Maximum number of repositories. Each costs a guest up to two dirty bitmaps per disk.
 pub const REPOSITORIES_MAX: usize = 16;
 
+/// Maximum number of a repository's pending keys. Each failed key change adds one, so a lower limit
+/// allows fewer attempts. The master unseals all of them for each call.
+pub const PENDING_KEYS_MAX: usize = 32;
+
 /// Maximum number of rows in a catalog. More would not fit into a job's result.
 pub const CATALOG_ROWS_MAX: usize = 10_000;
 
@@ -68,6 +72,9 @@ pub struct Repository {
     pub region: String,
     /// Contains [`KEY`]. It is sealed in the log, and a node gets [`NODE_KEY`] with each call.
     pub key: SecretParams,
+    /// The new keys of the key changes that have begun since the last one that succeeded, each in
+    /// the form of `key`. A failed change may have taken effect, so nodes try all of them.
+    pub pending_keys: Vec<SecretParams>,
     /// Contains [`ACCESS_KEY`] and [`SECRET_KEY`] for S3. It is sealed too.
     pub credentials: SecretParams,
     pub keep: Retention,
@@ -90,6 +97,7 @@ impl Repository {
             place,
             region: "us-east-1".into(),
             key: secrets.clone().into(),
+            pending_keys: Vec::new(),
             credentials: secrets.into(),
             keep: Retention::default(),
             schedule: None,
@@ -99,9 +107,14 @@ impl Repository {
         }
     }
 
+    /// The keys that may open the repository: `key`, and then the pending ones.
+    pub fn possible_keys(&self) -> impl Iterator<Item = &SecretParams> {
+        std::iter::once(&self.key).chain(&self.pending_keys)
+    }
+
     /// The names under which its secrets are sealed.
     pub fn sealed_secret_names(&self) -> impl Iterator<Item = &SecretName> {
-        self.key.secret().into_iter().chain(self.credentials.secret())
+        self.possible_keys().chain([&self.credentials]).filter_map(SecretParams::secret)
     }
 
     /// Returns a copy without secret values, for views and journals.
@@ -109,6 +122,7 @@ impl Repository {
     pub fn redacted(&self) -> Self {
         Self {
             key: self.key.redacted().into(),
+            pending_keys: self.pending_keys.iter().map(|key| key.redacted().into()).collect(),
             credentials: self.credentials.redacted().into(),
             ..self.clone()
         }

@@ -139,8 +139,8 @@ impl MergePlanner<'_> {
 
 /// Returns the settings that determine which backups a repository can read and retains.
 fn storage_settings(repository: &Repository) -> impl PartialEq {
-    let Repository { place, key, credentials, keep, time_zone, .. } = repository;
-    (place, key, credentials, keep, time_zone)
+    let Repository { place, key, pending_keys, credentials, keep, time_zone, .. } = repository;
+    (place, key, pending_keys, credentials, keep, time_zone)
 }
 
 /// Returns the setting that says where nodes store disks of this template, as JSON.

@@ -6,7 +6,7 @@ mod tests;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::backups::{
-    ACCESS_KEY, KEY, Repository, RepositoryChange, RepositoryLocation, SECRET_KEY,
+    ACCESS_KEY, KEY, PENDING_KEYS_MAX, Repository, RepositoryChange, RepositoryLocation, SECRET_KEY,
 };
 use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
 use gantry_model::deltas::ConfigDelta;
@@ -19,10 +19,22 @@ use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::schedule::{Schedule, TimeZoneName};
 use gantry_model::tags::check_tag;
+use serde::{Deserialize, Serialize};
 
 use super::{RepositoryTask, find};
 use crate::steps::guest;
 use crate::{LogicalUnit, master, one_stage, wrong_input};
+
+/// The settings to store, and the work that must succeed first.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// For a key change: the old settings, with the new key as a pending one. They are stored
+    /// first and never rolled back, because even a task that fails may have changed the key.
+    with_pending_key: Option<Repository>,
+    /// Present if the key, the region or the credentials are set.
+    task: Option<RepositoryTask>,
+    new: Repository,
+}
 
 /// Parses a schedule, or `none`.
 fn parse_schedule(text: &str) -> Result<Option<Schedule>, Fault> {
@@ -89,9 +101,30 @@ fn check_secrets(repository: &Repository) -> Result<(), Fault> {
     }
 }
 
+fn add_pending_key(repository: &Repository, key: &SecretParams) -> Result<Repository, Fault> {
+    if repository.pending_keys.len() >= PENDING_KEYS_MAX {
+        let text = format!(
+            "{PENDING_KEYS_MAX} key changes of repository {} have failed in a row; find the key \
+             that opens it with `gantry backup extract`, then remove the repository and add it \
+             with that key",
+            repository.name
+        );
+        return Err(Fault::new(FaultCode::WrongState, text));
+    }
+    let mut changed = repository.clone();
+    changed.pending_keys.push(key.clone());
+    Ok(changed)
+}
+
+/// A step that stores `repository`, and is not rolled back.
+fn store_step(what: &str, repository: &Repository) -> Step {
+    let set = ConfigDelta::Repository(RepositoryChange::Set(Box::new(repository.clone())));
+    let name = format!("store the {what} of repository {}", repository.name);
+    Step::new(name, StepAction::change(set)).settles()
+}
+
 impl LogicalUnit for RepositorySet {
-    /// The new settings, and a task if the key, the region or the credentials are set.
-    type Plan = (Repository, Option<RepositoryTask>);
+    type Plan = Plan;
 
     fn check_arguments(&self) -> Result<(), Fault> {
         self.place.as_deref().map(RepositoryLocation::parse).transpose().map_err(wrong_input)?;
@@ -131,7 +164,7 @@ impl LogicalUnit for RepositorySet {
 
             (None, _) => find(state, Some(&self.name))?.clone(),
         };
-        let old_key = new.key.clone();
+        let old = new.clone();
         let has_key = self.secrets.names().any(|name| name == KEY);
         if has_key {
             new.key = key_of(&self.secrets);
@@ -161,10 +194,12 @@ impl LogicalUnit for RepositorySet {
         if has_key && self.place.is_none() {
             let name = "change the key".to_owned();
             let message = format!("Changing the key of {}", new.place);
-            let old = Repository { key: old_key, ..new.clone() };
+            let with_pending_key = Some(add_pending_key(&old, &new.key)?);
+            let with_old_keys = Repository { key: old.key, ..new.clone() };
             let action = BackupAction::ChangeKey(new.key.clone());
-            let task = RepositoryTask::new(node, task_id, &old, action, name, message);
-            return Ok((new, Some(task)));
+            let task = RepositoryTask::new(node, task_id, &with_old_keys, action, name, message);
+            new.pending_keys.clear();
+            return Ok(Plan { with_pending_key, task: Some(task), new });
         }
         let name = "open the repository".to_owned();
         let message = format!("Opening {}", new.place);
@@ -172,14 +207,18 @@ impl LogicalUnit for RepositorySet {
         let task = access_changes.then(|| {
             RepositoryTask::new(node, task_id, &new, BackupAction::Prepare, name, message)
         });
-        Ok((new, task))
+        Ok(Plan { with_pending_key: None, task, new })
     }
 
-    fn steps(&self, (new, task): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
-        let set = StepAction::change(ConfigDelta::Repository(RepositoryChange::Set(Box::new(
-            new.clone(),
-        ))));
-        let set = Step::new(format!("store the settings of repository {}", new.name), set);
-        task.iter().flat_map(|task| task.steps(done)).chain([set.settles()]).collect()
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let mut steps = Vec::new();
+        if let Some(repository) = &plan.with_pending_key {
+            steps.push(store_step("pending key", repository));
+        }
+        if let Some(task) = &plan.task {
+            steps.extend(task.steps(done));
+        }
+        steps.push(store_step("settings", &plan.new));
+        steps
     }
 }

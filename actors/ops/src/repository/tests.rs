@@ -1,10 +1,11 @@
 //! Tests of the opcodes on backup repositories.
 
+use gantry_model::jobs::steps::StepAction;
 use gantry_model::names::SecretName;
 use gantry_model::opcodes::OpCode;
 use serde_json::{Value, json};
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, all_steps};
 use crate::samples::model::op;
 
 /// An OP_REPOSITORY_SET whose secrets the master has sealed as `secret`.
@@ -31,4 +32,37 @@ fn a_replaced_key_is_not_kept_with_the_credentials() {
     let in_use: Vec<_> = repository.sealed_secret_names().cloned().collect();
     assert_eq!(in_use, [second, first.credentials()]);
     assert_eq!(repository.credentials.names().collect::<Vec<_>>(), ["access_key", "secret_key"]);
+}
+
+fn secrets_in_use(fixture: &Fixture) -> Vec<&str> {
+    let repository = super::find(&fixture.state, None).expect("was added");
+    repository.sealed_secret_names().map(|name| name.0.as_str()).collect()
+}
+
+#[test]
+fn the_keys_of_failed_changes_are_kept_until_a_change_succeeds() {
+    let change_key = |secret: &str| {
+        let fields = json!({ "name": "main", "secrets": { "key": "6f".repeat(32) } });
+        sealed_set(&SecretName(secret.to_owned()), fields)
+    };
+    let mut fixture = Fixture::new();
+    let add = json!({ "name": "main", "place": "/srv/b", "secrets": { "key": "5e".repeat(32) } });
+    fixture.run(sealed_set(&SecretName("first".to_owned()), add));
+    for secret in ["second", "third"] {
+        let change = change_key(secret);
+        let plan = fixture.check(&change).expect("accepted");
+        for step in all_steps(&change, &plan) {
+            // The job fails at the node's task.
+            if matches!(step.action, StepAction::Call { .. }) {
+                break;
+            }
+            assert!(step.undo.is_none());
+            fixture.execute(&step.action).expect("stored");
+        }
+    }
+    fixture.run(op("REPOSITORY_SET", json!({ "name": "main", "keep_last": 3 })));
+    assert_eq!(secrets_in_use(&fixture), ["first", "second", "third"]);
+
+    fixture.run(change_key("fourth"));
+    assert_eq!(secrets_in_use(&fixture), ["fourth"]);
 }

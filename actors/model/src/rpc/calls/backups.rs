@@ -32,7 +32,7 @@ pub struct NodeBackup {
 pub enum BackupAction {
     /// Creates the repository, or checks the key of one that exists.
     Prepare,
-    /// Changes the repository's key, unless it already has this one.
+    /// Makes this the only key that opens the repository. Safe to repeat.
     ChangeKey(crate::params::SecretParams),
     /// Creates a backup, unless it exists.
     Create(Box<NewBackup>),
