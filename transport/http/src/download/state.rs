@@ -42,9 +42,10 @@ pub(super) enum BodyStart {
 
 /// Identifies the content of a file.
 struct Version {
-    /// A validator means nothing for another resource, such as another mirror's copy. The query is
-    /// left out, because the signature in it may differ after each redirect.
+    /// A validator means nothing for another resource, such as another mirror's copy.
     resource: String,
+    /// It may select the file, or be a signature that differs after each redirect.
+    query: Option<String>,
     etag: Option<HeaderValue>,
     last_modified: Option<HeaderValue>,
 }
@@ -56,15 +57,20 @@ impl Version {
         let last_modified = head.headers.get(LAST_MODIFIED).filter(|value| Some(*value) != date);
         Self {
             resource: redact(head.url),
+            query: head.url.query().map(str::to_owned),
             etag: head.headers.get(ETAG).cloned(),
             last_modified: last_modified.cloned(),
         }
     }
 
-    /// The value for `If-Range`, which does not allow a weak ETag (`W/"…"`).
+    /// The ETag, unless it is weak (`W/"…"`).
+    fn strong_etag(&self) -> Option<&HeaderValue> {
+        self.etag.as_ref().filter(|etag| etag.as_bytes().starts_with(b"\""))
+    }
+
+    /// The value for `If-Range`, which does not allow a weak ETag.
     fn validator(&self) -> Option<&HeaderValue> {
-        let strong_etag = self.etag.as_ref().filter(|etag| etag.as_bytes().starts_with(b"\""));
-        strong_etag.or(self.last_modified.as_ref())
+        self.strong_etag().or(self.last_modified.as_ref())
     }
 
     /// Whether a partial response has this version. Some servers honor `Range` but ignore
@@ -74,7 +80,10 @@ impl Version {
             (Some(before), Some(now)) => before != now,
             _ => false,
         };
+        // Another query may select another file, and a date cannot tell two files apart.
+        let is_same_query = self.query.as_deref() == head.url.query();
         self.resource == redact(head.url)
+            && (is_same_query || self.strong_etag().is_some())
             && self.etag.as_ref() == head.headers.get(ETAG)
             && !is_date_changed
     }

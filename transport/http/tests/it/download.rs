@@ -158,6 +158,35 @@ async fn another_resource_with_the_same_validator_is_not_appended() {
 }
 
 #[tokio::test]
+async fn another_query_without_a_strong_etag_is_not_appended() {
+    for etag in ["", "ETag: W/\"v1\""] {
+        let headers = format!("{etag}|Last-Modified: {MONDAY}");
+        let script = [
+            redirect("/get?id=1"),
+            ten_bytes(&headers, "abcd"),
+            redirect("/get?id=2"),
+            partial("4-9/10", &headers, "456789"),
+            redirect("/get?id=2"),
+            ten_bytes(&headers, FILE),
+        ];
+        let server = Server::start(&script).await;
+        assert_eq!(download(&server.url()).await.expect("started over"), FILE);
+    }
+}
+
+#[tokio::test]
+async fn a_signed_url_is_resumed_with_a_strong_etag() {
+    let script = [
+        redirect("/get?signature=1"),
+        ten_bytes(ETAG, "0123"),
+        redirect("/get?signature=2"),
+        partial("4-9/10", ETAG, "456789"),
+    ];
+    let server = Server::start(&script).await;
+    assert_eq!(download(&server.url()).await.expect("resumed"), FILE);
+}
+
+#[tokio::test]
 async fn progress_allows_further_retries() {
     let mut script = vec![ten_bytes(ETAG, "0")];
     for index in 1..10 {
