@@ -23,6 +23,10 @@ pub const DEPTH_MAX: usize = 64;
 /// Maximum number of elements (scalars, keys, containers) in a message. A list of 20,000 instances
 /// with 40 columns has 0.8 million. A decoded element takes at most a few hundred bytes, so this
 /// bounds memory amplification.
+///
+/// A byte string counts as one element, although rmp-serde reads it as a list of integers where a
+/// list is expected. Such a list takes at most [`FRAME_BYTES_MAX`] times the size of its element
+/// (at most 32 bytes), which is within the bound that this limit gives anyway.
 pub const ELEMENTS_MAX: usize = 2_000_000;
 
 /// Maximum number of empty maps and lists in a message. The worst amplification is one byte that
