@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use gantry_http::reqwest::StatusCode;
 use gantry_http::reqwest::header::HeaderMap;
+use gantry_http::reqwest::{StatusCode, Url};
 use gantry_http::{RequestError, Trust, client_builder, read_body};
 use gantry_wire::ErrorChain;
+
+use super::source::FILE_SCHEME;
 
 /// Default port of the remote API.
 const PORT: u16 = 5080;
@@ -79,10 +81,21 @@ pub(super) async fn get_with_trust(
 }
 
 /// Removes the user name and password from an address, so that it can be printed.
+///
+/// A password may contain an unescaped `/`, so everything up to the last `@` is removed. Only an
+/// `@` in the query of a valid URL with a path is kept.
 pub(super) fn strip_credentials(address: &str) -> String {
-    let (scheme, rest) = address.split_once("://").unwrap_or(("", address));
-    let host = rest.find('/').unwrap_or(rest.len());
-    let begin = rest[..host].rfind('@').map_or(0, |at| at + 1);
+    if address.starts_with(FILE_SCHEME) {
+        return address.to_owned();
+    }
+    // Without a scheme, `://` can be part of the password.
+    let (scheme, rest) = address
+        .split_once("://")
+        .filter(|(scheme, _)| !scheme.contains(':'))
+        .unwrap_or(("", address));
+    let has_path = Url::parse(address).is_ok_and(|url| url.has_host() && url.path().len() > 1);
+    let query_start = rest.find('?').filter(|_| has_path).unwrap_or(rest.len());
+    let begin = rest[..query_start].rfind('@').map_or(0, |at| at + 1);
     let separator = if scheme.is_empty() { "" } else { "://" };
     format!("{scheme}{separator}{}", &rest[begin..])
 }
@@ -107,6 +120,13 @@ mod tests {
             ("https://host/2/info", "https://host/2/info"),
             ("cluster.example", "cluster.example"),
             ("me:secret@cluster.example", "cluster.example"),
+            ("https://rw:se/cret@host:5080/2/nodes?bulk=1", "https://host:5080/2/nodes?bulk=1"),
+            ("https://rw:12/34@host/2/info", "https://host/2/info"),
+            ("https://rw:s@e/cret@host", "https://host"),
+            ("https://rw:s/e?cret@host", "https://host"),
+            ("https://rw:12?34@host/2/info", "https://host/2/info"),
+            ("me:se://cret@cluster.example", "cluster.example"),
+            ("file:///saved/a@b", "file:///saved/a@b"),
         ] {
             assert_eq!(strip_credentials(address), shown);
         }

@@ -19,7 +19,7 @@ use crate::output::{error, file_error};
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Prefix of an address that names a directory with saved remote API responses.
-const FILE_SCHEME: &str = "file://";
+pub(super) const FILE_SCHEME: &str = "file://";
 
 /// Heading of these options in `--help`.
 pub(super) const HEADING: &str = "Where the cluster comes from";
