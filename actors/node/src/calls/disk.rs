@@ -314,9 +314,9 @@ fn conversion_notes(image: &str, format: ImageFormat) -> Vec<String> {
     }
 }
 
-/// The job's log reports the first chunk of a disk, and each chunk that takes at least this long,
-/// as in Ganeti. A shorter time would flood the log; a longer one would make the job look stuck.
-const SLOW_CHUNK_DURATION: Duration = Duration::from_secs(60);
+/// The job's log reports the first chunk of a disk, and each chunk that takes at least this long.
+/// A disk has at most 50 chunks, so one whose chunks are quicker is finished within five seconds.
+const SLOW_CHUNK_DURATION: Duration = Duration::from_millis(100);
 
 impl CallHandler for DiskWipe {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
@@ -385,7 +385,8 @@ mod tests {
     fn the_first_chunk_and_slow_chunks_report_progress() {
         let quick = Duration::from_secs(1);
         assert_eq!(progress(&wipe(0, 100), quick), ["* Wiping disk 1", " - done: 10.0% ETA: 9s"]);
-        assert_eq!(progress(&wipe(100, 100), quick), Vec::<String>::new());
+        assert_eq!(progress(&wipe(100, 100), quick), [" - done: 20.0% ETA: 8s"]);
+        assert_eq!(progress(&wipe(100, 100), Duration::from_millis(10)), Vec::<String>::new());
         let slow = Duration::from_secs(600);
         assert_eq!(progress(&wipe(100, 100), slow), [" - done: 20.0% ETA: 1h 20m 0s"]);
         assert_eq!(progress(&wipe(900, 100), slow), [" - done: 100.0% ETA: 0s"]);
