@@ -18,8 +18,11 @@ use crate::actors::services::ActorHandle;
 const LINES_MAX: usize = 40;
 const LINE_CHARS_MAX: usize = 200;
 
-/// The minimum interval between two progress reports.
-const REPORT_INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// When the first progress report is due: in time for the master's first poll.
+const FIRST_REPORT_DELAY: Duration = Duration::from_millis(500);
+
+/// The interval between reports doubles until it reaches this, and then grows slowly.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct PendingOutput {
@@ -85,13 +88,14 @@ pub(crate) struct Reporter<'a> {
 
 impl<'a> Reporter<'a> {
     pub(crate) fn new(output: &'a ActorHandle<CallOutput>, instance: InstanceUuid) -> Self {
-        Self { output, instance, started_at: Instant::now(), next: REPORT_INTERVAL_MIN }
+        Self { output, instance, started_at: Instant::now(), next: FIRST_REPORT_DELAY }
     }
 
     pub(crate) fn report(&mut self, progress: Progress) {
         let elapsed = self.started_at.elapsed();
         if elapsed >= self.next {
-            self.next = elapsed + elapsed / 4 + REPORT_INTERVAL_MIN;
+            let interval = (elapsed + FIRST_REPORT_DELAY).min(elapsed / 4 + REPORT_INTERVAL);
+            self.next = elapsed + interval;
             let instance = self.instance;
             self.output.tell(move |output, _| {
                 output.0.entry(instance).or_default().progress = Some(progress);
@@ -139,7 +143,8 @@ mod tests {
                 reported.extend(output.take(WEB).await.1.map(|progress| progress.done));
                 tokio::time::advance(Duration::from_secs(1)).await;
             }
-            assert!(reported[0] == 5 && (20..30).contains(&reported.len()), "{reported:?}");
+            assert_eq!(reported[..4], [1, 3, 7, 14]);
+            assert!((20..30).contains(&reported.len()), "{reported:?}");
         });
     }
 

@@ -16,7 +16,9 @@ use super::{JobActor, gather_facts};
 /// This keeps the log of a script that prints for a whole day below a megabyte.
 fn poll_schedule(n_answers: u32) -> (Duration, bool) {
     match n_answers {
-        0..60 => (Duration::from_secs(2), true),
+        // A progress bar needs two reports to show a rate.
+        0..2 => (Duration::from_secs(1), true),
+        2..60 => (Duration::from_secs(2), true),
         60..100 => (Duration::from_secs(10), true),
         _ => (Duration::from_secs(60), false),
     }

@@ -15,6 +15,7 @@ use gantry_model::units::{MiB, Millis};
 
 use super::NewImage;
 use crate::node::listing::find_online;
+use crate::steps::progress::next_report_delay;
 use crate::{LogicalUnit, one_stage, require_answer, wrong_input, wrong_state};
 
 fn check_source_field(field: &str, location: &str) -> Result<(), Fault> {
@@ -111,11 +112,12 @@ impl LogicalUnit for ImageAdd {
             .filter(|record| record.answer::<NodeImage>() == Some(&ImageAnswer::Downloading));
         let download = |nth| {
             // A canceled job ends at its next report.
-            let report_after = Millis(match nth {
+            let usual = Millis(match nth {
                 0..12 => 5_000,
                 12..240 => 15_000,
                 _ => 300_000,
             });
+            let report_after = next_report_delay(nth, usual);
             let action = ImageAction::Download { source: source.clone(), report_after };
             let step = new_image.step("download the image", action);
             match nth {

@@ -24,6 +24,7 @@ use uuid::Uuid;
 
 use super::{format_names, one_stage, wrong_input};
 use crate::steps::guest;
+use crate::steps::progress::next_report_delay;
 
 /// Looks up a repository by name. Without a name, the cluster must have exactly one.
 pub(super) fn find<'a>(
@@ -96,11 +97,12 @@ impl RepositoryTask {
         let step = |n_reports| {
             // The interval grows so that the steps can cover more than a week. A canceled job
             // ends at its next report.
-            let report_after = Some(Millis(match n_reports {
+            let usual = Millis(match n_reports {
                 0..12 => 5_000,
                 12..120 => 30_000,
                 _ => 900_000,
-            }));
+            });
+            let report_after = Some(next_report_delay(n_reports, usual));
             let call = NodeBackup { report_after, ..self.call.clone() };
             Step::new(&self.name, StepAction::call(self.node, call))
         };

@@ -5,6 +5,8 @@ use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::{CopyDestination, CopyStage, InstanceCopyDisks};
 use gantry_model::units::Millis;
 
+use crate::steps::progress::next_report_delay;
+
 /// An instance with the disks that its guest uses (`old`) and with their copies (`new`).
 #[derive(Clone, Copy)]
 pub(crate) struct LiveCopy<'a> {
@@ -37,8 +39,8 @@ impl LiveCopy<'_> {
     /// The steps that copy the disks until they are in sync, and then verify the copies.
     pub(crate) fn steps(self, to: Option<&CopyDestination>, done: &[StepRecord]) -> Vec<Step> {
         let copy = |n_reports| {
-            let stage =
-                CopyStage::Run { to: to.cloned(), report_after: report_interval(n_reports) };
+            let report_after = next_report_delay(n_reports, report_interval(n_reports));
+            let stage = CopyStage::Run { to: to.cloned(), report_after };
             Step::new("copy the disks of the running guest", self.call(stage))
         };
         let first = copy(0).with_message("* copying the disks while the guest runs");
@@ -47,12 +49,13 @@ impl LiveCopy<'_> {
             steps.push(copy(steps.len()));
         }
 
-        let verify = |n_reports, offset| {
+        let n_copy_steps = steps.len();
+        let verify = |n_steps: usize, offset| {
             let stage = CopyStage::Verify {
                 to: to.cloned(),
                 originals: self.old.volumes(self.old.primary),
                 offset,
-                report_after: report_interval(n_reports),
+                report_after: next_report_delay(n_steps - n_copy_steps, report_interval(n_steps)),
             };
             Step::new("verify the copies of the disks", self.call(stage))
         };

@@ -16,6 +16,8 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
+use crate::steps::progress::next_report_delay;
+
 /// Checks that a node may receive replicas or instances. The errors use Ganeti's wording.
 pub(crate) fn check_usable(node: &Node) -> Result<(), Fault> {
     let name = &node.name;
@@ -135,12 +137,13 @@ impl Replicas {
                     record.call::<DiskAwaitSync>().is_some_and(|call| call.disk == *disk);
                 is_same_disk && record.answer::<DiskAwaitSync>().is_some()
             };
-            for _ in 0..=done.iter().filter(is_report).count() {
-                let report_after = Some(match steps.len() {
-                    0..6 => Millis(10_000),
-                    6..60 => Millis(60_000),
+            for n_reports in 0..=done.iter().filter(is_report).count() {
+                let usual = match steps.len() {
+                    0..10 => Millis(10_000),
+                    10..64 => Millis(60_000),
                     _ => Millis(900_000),
-                });
+                };
+                let report_after = Some(next_report_delay(n_reports, usual));
                 let wait =
                     StepAction::call(self.node, DiskAwaitSync { disk: disk.clone(), report_after });
                 steps.push(Step::new(format!("wait until disk {} is in sync", disk.index), wait));

@@ -22,6 +22,7 @@ pub(crate) mod mirror;
 pub(crate) mod os_parameters;
 pub(crate) mod parameters;
 pub(crate) mod policy;
+pub(crate) mod progress;
 pub(crate) mod relocation;
 pub(crate) mod replica_checks;
 pub(crate) mod target_node;

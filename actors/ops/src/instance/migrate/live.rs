@@ -27,6 +27,7 @@ use crate::require_answer;
 use crate::steps::live_copy::report_interval;
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_new_group;
+use crate::steps::progress::next_report_delay;
 use crate::steps::relocation::{StepBuilder, assign_step, find_outdated_guest, stop_outdated_step};
 use crate::steps::{guest, mirror};
 
@@ -285,10 +286,11 @@ fn send_memory<'a>(
 /// Returns the step that starts the memory transfer, or keeps waiting for it.
 fn transfer_step(plan: &Migration, n_reports: usize) -> Step {
     let Migration { instance, source, target, .. } = plan;
+    let report_after = next_report_delay(n_reports, report_interval(n_reports));
     let migrate = calls::InstanceMigrate {
         live: plan.live,
         with_disks: with_disks::is_needed(instance),
-        ..plan.post_copy().call(MigrationStage::Send, report_interval(n_reports))
+        ..plan.post_copy().call(MigrationStage::Send, report_after)
     };
     let name = format!("move instance {} to node {}", instance.name, target.name);
     Step::new(name, StepAction::call(source.uuid, migrate))
