@@ -2,12 +2,13 @@
 //!
 //! [`run_unless_stalled`] watches a future. Any code that the future calls, even through
 //! [`run_blocking`](crate::run_blocking), reports progress with [`report_progress`], so backends
-//! need not pass a handle around. The amount of progress is not measured.
+//! need not pass a handle around. Code that writes a disk or a file also says how far it has got;
+//! see [`write_position`].
 
 mod work_lock;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
@@ -25,6 +26,7 @@ pub struct Stalled;
 struct Watchdog {
     has_progressed: Arc<AtomicBool>,
     is_abandoned: AtomicBool,
+    write_position: AtomicU64,
     /// The work and its threads share the watchdog, so the last of them releases this lock.
     _lock: Option<OwnedMutexGuard<()>>,
     /// The watchdog of the enclosing [`run_unless_stalled`].
@@ -93,6 +95,21 @@ pub fn report_progress() {
     });
 }
 
+/// Records the offset in bytes up to which the work has written. Does nothing if it is not watched.
+pub fn set_write_position(offset: u64) {
+    let _unwatched = WATCHDOG.try_with(|innermost| {
+        for watch in innermost.self_and_outer() {
+            watch.write_position.store(offset, Ordering::Relaxed);
+        }
+    });
+}
+
+/// The offset that the work last passed to [`set_write_position`], or else 0.
+#[must_use]
+pub fn write_position() -> u64 {
+    WATCHDOG.try_with(|innermost| innermost.write_position.load(Ordering::Relaxed)).unwrap_or(0)
+}
+
 /// Whether the work was abandoned. Its threads must then stop, because the job is rolling back.
 pub(crate) fn is_abandoned() -> bool {
     let is_abandoned = |watch: &Watchdog| watch.is_abandoned.load(Ordering::Relaxed);
@@ -150,5 +167,14 @@ mod tests {
         assert_eq!(run_unless_stalled(LIMIT, work).await, Err(Stalled));
         late.expect("has begun")().expect_err("was abandoned");
         assert_eq!(file.metadata().expect("exists").len(), 0);
+    }
+
+    #[tokio::test]
+    async fn the_write_position_of_a_thread_is_visible_to_its_caller() {
+        let work = async {
+            run_blocking(&Pool, || set_write_position(7)).await.expect("runs");
+            write_position()
+        };
+        assert_eq!(run_unless_stalled(LIMIT, work).await, Ok(7));
     }
 }

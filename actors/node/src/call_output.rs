@@ -5,10 +5,12 @@
 //! actor fails.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::time::Duration;
 
+use gantry_host::stall;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::rpc::progress::Progress;
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_runtime::{Actor, Protocol};
 use tokio::time::Instant;
 
@@ -23,6 +25,13 @@ const FIRST_REPORT_DELAY: Duration = Duration::from_millis(500);
 
 /// The interval between reports doubles until it reaches this, and then grows slowly.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The interval between reports within a later chunk of a disk. The end of each chunk is reported
+/// anyway, so starting with short intervals again would only fill the job's log.
+const LATER_CHUNK_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How often the position of a running write is read.
+const WRITE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 struct PendingOutput {
@@ -84,29 +93,67 @@ pub(crate) struct Reporter<'a> {
     instance: InstanceUuid,
     started_at: Instant,
     next: Duration,
+    interval_min: Duration,
 }
 
 impl<'a> Reporter<'a> {
     pub(crate) fn new(output: &'a ActorHandle<CallOutput>, instance: InstanceUuid) -> Self {
-        Self { output, instance, started_at: Instant::now(), next: FIRST_REPORT_DELAY }
+        Self {
+            output,
+            instance,
+            started_at: Instant::now(),
+            next: FIRST_REPORT_DELAY,
+            interval_min: Duration::ZERO,
+        }
     }
 
     pub(crate) fn report(&mut self, progress: Progress) {
         let elapsed = self.started_at.elapsed();
         if elapsed >= self.next {
             let interval = (elapsed + FIRST_REPORT_DELAY).min(elapsed / 4 + REPORT_INTERVAL);
-            self.next = elapsed + interval;
+            self.next = elapsed + interval.max(self.interval_min);
             let instance = self.instance;
             self.output.tell(move |output, _| {
                 output.0.entry(instance).or_default().progress = Some(progress);
             });
         }
     }
+
+    /// Runs `work`, which writes a disk or a file from offset `start.done` with a
+    /// [`BulkWriter`](gantry_host::BulkWriter), and reports how far it has got.
+    pub(crate) async fn track_writes<F: Future>(
+        mut self,
+        mut start: Progress,
+        work: F,
+    ) -> F::Output {
+        if start.done > 0 {
+            self.next = LATER_CHUNK_REPORT_INTERVAL;
+            self.interval_min = LATER_CHUNK_REPORT_INTERVAL;
+        }
+        stall::set_write_position(start.done);
+        let mut work = pin!(work);
+        let mut previous = start.done;
+        loop {
+            if let Ok(result) = tokio::time::timeout(WRITE_POLL_INTERVAL, &mut work).await {
+                return result;
+            }
+            let done = stall::write_position();
+            if done < previous && matches!(start.activity, Activity::Copy { .. }) {
+                // A local copy ends with a second pass that reads the disk back.
+                start.activity = Activity::Compare;
+                self = Self::new(self.output, self.instance);
+            }
+            previous = done;
+            if done > start.done {
+                let elapsed = self.started_at.elapsed();
+                self.report(Progress { done, ..start }.with_rate(done - start.done, elapsed));
+            }
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::rpc::progress::Activity;
     use gantry_runtime::{Platform, System, simulate};
 
     use super::*;
@@ -158,6 +205,22 @@ mod tests {
             kill(&system, "/node/output").await;
             output.push_lines(WEB, vec!["after".to_owned()]);
             assert_eq!(output.take(WEB).await.0, ["after"]);
+        });
+    }
+
+    #[test]
+    fn a_long_write_reports_its_position() {
+        simulate(async {
+            let system = new_system(Platform::simulated(1));
+            let output = start(&system);
+            let write = async {
+                stall::set_write_position(25);
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            };
+            let nothing_done = Progress::new(Activity::Copy { disk: 0 }, 0, 100);
+            let tracked = Reporter::new(&output, WEB).track_writes(nothing_done, write);
+            stall::run_unless_stalled(Duration::from_secs(60), tracked).await.expect("finishes");
+            assert_eq!(output.take(WEB).await.1.map(|progress| progress.done), Some(25));
         });
     }
 }

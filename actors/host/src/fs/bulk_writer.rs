@@ -50,7 +50,9 @@ impl<'a> BulkWriter<'a> {
 
     /// Writes `bytes` at `offset`.
     pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.run_chunk(bytes.len() as u64, || self.file.write_all_at(bytes, offset))
+        self.write_chunk(offset..offset + bytes.len() as u64, || {
+            self.file.write_all_at(bytes, offset)
+        })
     }
 
     /// Makes a range read as zeros, without writing them if the storage supports that.
@@ -60,7 +62,7 @@ impl<'a> BulkWriter<'a> {
                 .run_chunk(0, || self.file.set_len(range.end.max(self.file.metadata()?.len())));
         }
         chunks(range).try_for_each(|chunk| {
-            self.run_chunk(chunk.end - chunk.start, || sparse::zero(self.file, chunk))
+            self.write_chunk(chunk.clone(), || sparse::zero(self.file, chunk))
         })
     }
 
@@ -78,6 +80,7 @@ impl<'a> BulkWriter<'a> {
                 has_differed = true;
                 self.write(start, &new_data[..length])?;
             }
+            stall::set_write_position(start + length as u64);
         }
         Ok(has_differed)
     }
@@ -104,14 +107,25 @@ impl<'a> BulkWriter<'a> {
     pub(crate) fn fill(&self, range: Range<u64>, mut source: impl Read) -> io::Result<()> {
         let mut file = self.file;
         file.seek(SeekFrom::Start(range.start))?;
-        chunks(range).map(|chunk| chunk.end - chunk.start).try_for_each(|length| {
-            self.run_chunk(length, || {
+        chunks(range).try_for_each(|chunk| {
+            let length = chunk.end - chunk.start;
+            self.write_chunk(chunk, || {
                 match io::copy(&mut source.by_ref().take(length), &mut file)? {
                     copied if copied == length => Ok(()),
                     _ => Err(io::Error::other("the source has become shorter")),
                 }
             })
         })
+    }
+
+    fn write_chunk(
+        &self,
+        range: Range<u64>,
+        write: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.run_chunk(range.end - range.start, write)?;
+        stall::set_write_position(range.end);
+        Ok(())
     }
 
     fn run_chunk(&self, length: u64, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {

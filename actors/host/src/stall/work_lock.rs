@@ -1,7 +1,7 @@
 //! A lock that keeps work from starting while threads of an earlier attempt are still running.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use tokio::sync::Mutex;
 
@@ -33,6 +33,7 @@ impl WorkLock {
         let watch = Watchdog {
             has_progressed: progress.0,
             is_abandoned: AtomicBool::new(false),
+            write_position: AtomicU64::new(0),
             _lock: Some(guard),
             outer: None,
         };

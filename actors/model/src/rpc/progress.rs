@@ -66,6 +66,12 @@ impl Progress {
         Self { activity, done, total: Some(total), seconds_left: None }
     }
 
+    /// The state before anything has been done.
+    #[must_use]
+    pub fn start(activity: Activity, total: Option<u64>) -> Self {
+        Self { total, ..Self::new(activity, 0, 0) }
+    }
+
     /// Adds an estimate of the remaining time, given that the last `amount` took `elapsed`.
     #[must_use]
     pub fn with_rate(self, amount: u64, elapsed: Duration) -> Self {

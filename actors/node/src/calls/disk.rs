@@ -26,6 +26,7 @@ use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;
 
 use super::CallHandler;
+use crate::call_output::Reporter;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 use crate::storage::disk_links;
@@ -220,7 +221,10 @@ impl CallHandler for DiskCopy {
             for disk in [&self.from, &self.disk] {
                 ensure_not_in_use(env, disk, &attempted).await?;
             }
-            let copied = env.content.copy(&*from, &self.from, &*to, &self.disk).await;
+            let activity = Activity::Copy { disk: self.disk.index };
+            let start = Progress::new(activity, 0, self.from.size.bytes());
+            let copy = env.content.copy(&*from, &self.from, &*to, &self.disk);
+            let copied = track_disk_writes(env, &self.disk, start, copy).await;
             copied.map(|()| CallOutcome::default()).map_err(|error| disk_fault(&error, &attempted))
         }
         .boxed()
@@ -229,6 +233,34 @@ impl CallHandler for DiskCopy {
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         recover_by_repeating()
     }
+}
+
+/// Runs `work` and reports its progress to the job that has locked the instance of `disk`.
+pub(super) async fn track_disk_writes<F: Future>(
+    env: &NodeEnv,
+    disk: &Volume,
+    start: Progress,
+    work: F,
+) -> F::Output {
+    Reporter::new(&env.call_output, disk.instance).track_writes(start, work).await
+}
+
+/// Copies a raw image to the start of a disk, and reports the progress.
+pub(super) async fn write_raw_image(
+    env: &NodeEnv,
+    storage: &dyn Storage,
+    disk: &Volume,
+    image: PathBuf,
+) -> Result<(), StorageError> {
+    // A simulated node has no such file. On a real node, the write reports why it is unreadable.
+    let total = if storage.capabilities().recorder.is_some() {
+        None
+    } else {
+        let path = image.clone();
+        transfer::run_disk_io(env, move || path.metadata()).await.ok().map(|file| file.len())
+    };
+    let start = Progress::start(Activity::Dump { disk: disk.index }, total);
+    track_disk_writes(env, disk, start, env.content.write_raw(storage, disk, image)).await
 }
 
 /// Recovers an idempotent call by running it again. Checking what an interrupted call has written
@@ -284,7 +316,7 @@ impl CallHandler for DiskWriteImage {
                 let disk = &self.disk;
                 let image = ImageUuid(self.disk.uuid.0);
                 let write =
-                    async |raw: PathBuf| Ok(env.content.write_raw(&*storage, disk, raw).await?);
+                    async |raw: PathBuf| Ok(write_raw_image(env, &*storage, disk, raw).await?);
                 let written =
                     super::images::with_raw_image(env, image, &self.image, disk.instance, write)
                         .await;
@@ -292,8 +324,10 @@ impl CallHandler for DiskWriteImage {
                     .map_err(|error| super::exports::dump::transfer_fault(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }
-            let written =
-                env.content.write_image(&*storage, &self.disk, Path::new(&self.image)).await;
+            // The size of a compressed image is known only once it has been unpacked.
+            let start = Progress::start(Activity::Dump { disk: self.disk.index }, None);
+            let write = env.content.write_image(&*storage, &self.disk, Path::new(&self.image));
+            let written = track_disk_writes(env, &self.disk, start, write).await;
             let format = written.map_err(|error| disk_fault(&error, &attempted))?;
             Ok(CallOutcome::with_notes(conversion_notes(&self.image, format)))
         }
@@ -324,7 +358,10 @@ impl CallHandler for DiskWipe {
             let attempted = format!("wipe {} from offset {}", disk_label(&self.disk), self.offset);
             let storage = storage_of(env, &self.disk, &attempted)?;
             let started_at = Instant::now();
-            let wiped = env.content.wipe(&*storage, &self.disk, self.offset, self.size).await;
+            let activity = Activity::Wipe { disk: self.disk.index };
+            let start = Progress::new(activity, self.offset.bytes(), self.disk.size.bytes());
+            let wipe = env.content.wipe(&*storage, &self.disk, self.offset, self.size);
+            let wiped = track_disk_writes(env, &self.disk, start, wipe).await;
             wiped.map_err(|error| disk_fault(&error, &attempted))?;
             Ok(wipe_outcome(self, started_at.elapsed()))
         }

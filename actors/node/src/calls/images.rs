@@ -20,6 +20,7 @@ use gantry_model::ids::{ImageUuid, InstanceUuid, NodeUuid};
 use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, ImageAction, ImageAnswer, NodeImage, Recovery,
 };
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_runtime::BulkKind;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
@@ -27,13 +28,17 @@ use gantry_wire::{Access, ErrorChain};
 
 use super::CallHandler;
 use super::disk::transfer::{Failure, attach_as_device, run_disk_io};
-use super::disk::{await_closed, ensure_not_in_use, recover_by_repeating, storage_of};
+use super::disk::{
+    await_closed, ensure_not_in_use, recover_by_repeating, storage_of, track_disk_writes,
+    write_raw_image,
+};
 use super::exports::dump::{
     Canceled, DUMP_TIMEOUT, Sink, Source, TransferControl, copy_dump, read_status, send_status,
     transfer_fault,
 };
 use super::instance::detach_all;
 use crate::bulk::connect;
+use crate::call_output::Reporter;
 use crate::calls::deadline::call_deadline;
 use crate::env::NodeEnv;
 use crate::storage::images::ImageFiles;
@@ -160,7 +165,7 @@ async fn make_raw(
         ImageSource { image: location.to_owned(), checksum, checksums, signature, keyring };
     let mut deadline = call_deadline(DUMP_TIMEOUT);
     let make = async {
-        let mut reporter = crate::call_output::Reporter::new(&env.call_output, instance);
+        let mut reporter = Reporter::new(&env.call_output, instance);
         while let Some(progress) = download::wait(env, image, &source, SPACE_CHECK_INTERVAL).await?
         {
             reporter.report(progress);
@@ -312,14 +317,18 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
             store_first_copy(env, files.clone(), verify_and_convert(env, files, source)).await
         }
         ImageAction::Capture { disk } => {
-            store_first_copy(env, files.clone(), capture(env, files, disk)).await
+            let start = Progress::new(Activity::Dump { disk: disk.index }, 0, disk.size.bytes());
+            let copy = track_disk_writes(env, disk, start, capture(env, files.clone(), disk));
+            store_first_copy(env, files, copy).await
         }
         ImageAction::Fetch { content, from, instance } => {
-            fetch(env, image, content, from, *instance).await
+            let start = Progress::new(Activity::Download, 0, content.size.bytes());
+            let reporter = Reporter::new(&env.call_output, *instance);
+            reporter.track_writes(start, fetch(env, image, content, from, *instance)).await
         }
         ImageAction::Write { disk } => {
             let storage = env.storage.get(disk.template())?;
-            env.content.write_raw(&*storage, disk, files.copy_path()).await?;
+            write_raw_image(env, &*storage, disk, files.copy_path()).await?;
             Ok(CallOutcome::default())
         }
         ImageAction::Remove => {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::ImageAction;
 use crate::config::os::OsScript;
 use crate::config::{GuestSpec, Volume};
 use crate::ids::InstanceUuid;
@@ -52,7 +53,19 @@ impl super::NodeCall {
             Self::InstanceRunOsScript(call) => Some(call.instance),
             Self::InstanceRunHelper(call) => Some(call.spec.instance),
             Self::InstanceDump(call) => Some(call.disk.instance),
-            Self::DiskWriteImage(call) => call.downloading_instance(),
+            Self::DiskWriteImage(call) => Some(call.disk.instance),
+            Self::DiskCopy(call) => Some(call.disk.instance),
+            Self::DiskFetch(call) => Some(call.disk.instance),
+            Self::DiskWipe(call) => Some(call.disk.instance),
+            Self::NodeImage(call) => match &call.action {
+                ImageAction::Prefetch { instance, .. } | ImageAction::Fetch { instance, .. } => {
+                    Some(*instance)
+                }
+                ImageAction::Capture { disk } | ImageAction::Write { disk } => Some(disk.instance),
+                ImageAction::Download { .. } | ImageAction::Store { .. } | ImageAction::Remove => {
+                    None
+                }
+            },
             _ => None,
         }
     }

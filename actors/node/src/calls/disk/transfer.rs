@@ -23,7 +23,7 @@ use gantry_storage::{RangeReader, RangeWriter, Storage, StorageError};
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
-use super::{disk_label, ensure_not_in_use, recover_by_repeating, storage_of};
+use super::{disk_label, ensure_not_in_use, recover_by_repeating, storage_of, track_disk_writes};
 use crate::actors::services::{Grant, Subject};
 use crate::bulk::connect;
 use crate::calls::CallHandler;
@@ -165,12 +165,14 @@ impl CallHandler for DiskFetch {
                 .await
                 .map_err(|error| disk_fault(&error, &attempted))?;
             let started_at = tokio::time::Instant::now();
-            let sent = fetch(env, self, device).await.map_err(|error| {
+            let activity = Activity::Copy { disk: self.disk.index };
+            let start = Progress::new(activity, self.offset.bytes(), self.disk.size.bytes());
+            let fetched = track_disk_writes(env, &self.disk, start, fetch(env, self, device)).await;
+            let sent = fetched.map_err(|error| {
                 Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
                     .context(&*attempted)
             })?;
             let elapsed = started_at.elapsed();
-            let activity = Activity::Copy { disk: self.disk.index };
             let done_bytes = self.offset.bytes() + self.size.bytes();
             let progress = Progress::new(activity, done_bytes, self.disk.size.bytes())
                 .with_rate(self.size.bytes(), elapsed);
