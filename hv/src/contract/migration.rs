@@ -75,6 +75,8 @@ pub struct Progress {
     pub sent_bytes: u64,
     /// Size of the memory or disks in bytes; 0 until it is known.
     pub total_bytes: u64,
+    /// Bytes of memory that are still to be sent, if the hypervisor tells.
+    pub remaining_bytes: Option<u64>,
     /// Whether to [switch](PostCopy::switch_step) to post-copy now. Set only if the limits allow
     /// it.
     pub should_switch: bool,

@@ -67,6 +67,7 @@ impl MigrationInfo {
         Progress {
             sent_bytes: self.ram.transferred,
             total_bytes: self.ram.total,
+            remaining_bytes: Some(self.ram.remaining),
             should_switch: false,
         }
     }

@@ -18,6 +18,9 @@ pub struct Progress {
     pub done: u64,
     /// In the same unit; `None` if it is not known.
     pub total: Option<u64>,
+    /// What is still to do, if that is not `total - done`. A migration sends next to nothing for
+    /// zero pages, and other pages several times.
+    pub remaining: Option<u64>,
     /// The node's estimate of the remaining time, if it has one.
     pub seconds_left: Option<u64>,
 }
@@ -63,7 +66,7 @@ impl Progress {
     /// Progress towards a known total, without an estimate of the remaining time.
     #[must_use]
     pub fn new(activity: Activity, done: u64, total: u64) -> Self {
-        Self { activity, done, total: Some(total), seconds_left: None }
+        Self { activity, done, total: Some(total), remaining: None, seconds_left: None }
     }
 
     /// The state before anything has been done.

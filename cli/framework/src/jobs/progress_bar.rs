@@ -32,11 +32,12 @@ pub(super) struct ProgressBar {
 impl ProgressBar {
     /// Starts a bar with the first report of an activity.
     pub(super) fn new(progress: Progress, reported_at: Timestamp) -> Self {
-        Self { progress, reported_at, rate: None }
+        Self { progress: apply_remaining(progress), reported_at, rate: None }
     }
 
     /// Applies the next report. Another activity, or one that has started over, gets a new bar.
     pub(super) fn update(&mut self, progress: Progress, reported_at: Timestamp) {
+        let progress = apply_remaining(progress);
         if progress.activity != self.progress.activity || progress.done < self.progress.done {
             *self = Self::new(progress, reported_at);
             return;
@@ -130,6 +131,16 @@ impl ProgressBar {
             let rate = self.rate.filter(|rate| *rate > 0.0)?;
             Some((remaining as f64 / rate).ceil() as u64)
         })
+    }
+}
+
+/// Counts everything as done that does not remain, such as zero pages that a migration skips.
+fn apply_remaining(progress: Progress) -> Progress {
+    match (progress.total, progress.remaining) {
+        (Some(total), Some(remaining)) => {
+            Progress { done: total.saturating_sub(remaining), ..progress }
+        }
+        _ => progress,
     }
 }
 
@@ -298,5 +309,17 @@ mod tests {
             let line = bar.render("", width);
             assert!(line.len() <= usize::from(width), "{width}: {line}");
         }
+    }
+
+    #[test]
+    fn skipped_zero_pages_count_as_done() {
+        let sent = Progress::new(Activity::Migration, GIB / 4, 4 * GIB);
+        let first = Progress { remaining: Some(3 * GIB), ..sent };
+        let second = Progress { remaining: Some(GIB), ..sent };
+        assert_eq!(
+            bar_after(first, second).format_figures(),
+            ["3.00 GiB/4.00 GiB", "256.00 MiB/s", "4s left"]
+        );
+        assert_eq!(second.to_string(), "* memory transfer progress: 6.25 %");
     }
 }

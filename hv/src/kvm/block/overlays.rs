@@ -129,6 +129,7 @@ async fn merge(guest: &AttachedGuest, disk: DiskUuid) -> Result<Option<Progress>
             return Ok(Some(Progress {
                 sent_bytes: job.current_progress,
                 total_bytes: job.total_progress,
+                remaining_bytes: None,
                 should_switch: false,
             }));
         }

@@ -97,6 +97,8 @@ pub(crate) struct MigrationStats {
     /// In bytes.
     pub(crate) transferred: u64,
     /// In bytes.
+    pub(crate) remaining: u64,
+    /// In bytes.
     pub(crate) total: u64,
     /// The number of passes over the memory.
     pub(crate) dirty_sync_count: u64,

@@ -74,6 +74,7 @@ fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
         activity: Activity::Dump { disk: call.disk.index },
         done: n_bytes,
         total: call.script.is_none().then(|| call.size.bytes()),
+        remaining: None,
         seconds_left: None,
     }
 }

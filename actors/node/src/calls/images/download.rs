@@ -139,6 +139,7 @@ pub(crate) async fn wait(
             activity: Activity::Download,
             done,
             total,
+            remaining: None,
             seconds_left: None,
         }));
     }

@@ -170,7 +170,8 @@ async fn send(
 }
 
 pub(crate) fn as_progress(activity: Activity, sent: gantry_hv::Progress) -> Progress {
-    Progress::new(activity, sent.sent_bytes, sent.total_bytes)
+    let progress = Progress::new(activity, sent.sent_bytes, sent.total_bytes);
+    Progress { remaining: sent.remaining_bytes, ..progress }
 }
 
 impl CallHandler for InstanceResume {
