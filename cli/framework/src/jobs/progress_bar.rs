@@ -20,19 +20,44 @@ const PUNCTUATION_WIDTH: usize = 4;
 /// The minimum width of the bar. A narrower bar would show too little, so it is left out.
 const BAR_WIDTH_MIN: usize = 5;
 
+/// The shortest time over which a rate is measured.
+const RATE_INTERVAL_MIN: Duration = Duration::from_millis(500);
+
+/// For how many intervals between reports the bar advances without one. It is more than 1 because
+/// the intervals grow; a higher value would hide a stall for longer.
+const EXTRAPOLATED_INTERVALS_MAX: u32 = 3;
+
 /// The state of the activity that a job has reported last.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProgressBar {
     progress: Progress,
-    reported_at: Timestamp,
-    /// Bytes or objects per second between the last two reports.
+    /// Bytes or objects per second.
     rate: Option<f64>,
+    /// The time and the amount of the report from which the next rate is measured.
+    measured_at: Timestamp,
+    measured_done: u64,
+    /// The longest time over which a rate has been measured.
+    interval_max: Duration,
 }
 
 impl ProgressBar {
-    /// Starts a bar with the first report of an activity.
+    /// Starts a bar with the first report of an activity. It has a rate if the node has estimated
+    /// the remaining time.
     pub(super) fn new(progress: Progress, reported_at: Timestamp) -> Self {
-        Self { progress: apply_remaining(progress), reported_at, rate: None }
+        let progress = apply_remaining(progress);
+        let rate = match (progress.total, progress.seconds_left) {
+            (Some(total), Some(seconds @ 1..)) => {
+                Some(total.saturating_sub(progress.done) as f64 / seconds as f64)
+            }
+            _ => None,
+        };
+        Self {
+            progress,
+            rate,
+            measured_at: reported_at,
+            measured_done: progress.done,
+            interval_max: Duration::ZERO,
+        }
     }
 
     /// Applies the next report. Another activity, or one that has started over, gets a new bar.
@@ -42,13 +67,32 @@ impl ProgressBar {
             *self = Self::new(progress, reported_at);
             return;
         }
-        let elapsed = Duration::from_micros(reported_at.micros_since(self.reported_at));
-        if !elapsed.is_zero() {
-            let amount = progress.done - self.progress.done;
-            self.rate = Some(amount as f64 / elapsed.as_secs_f64());
-        }
         self.progress = progress;
-        self.reported_at = reported_at;
+        let elapsed = Duration::from_micros(reported_at.micros_since(self.measured_at));
+        // Reports are logged with some delay, which would distort the rate of a short interval.
+        if elapsed >= RATE_INTERVAL_MIN.max(self.interval_max / 2) {
+            let amount = progress.done - self.measured_done;
+            self.rate = Some(amount as f64 / elapsed.as_secs_f64());
+            self.measured_at = reported_at;
+            self.measured_done = progress.done;
+            self.interval_max = self.interval_max.max(elapsed);
+        }
+    }
+
+    /// Estimates the state at `age` after the last report. The estimate stops advancing when the
+    /// next report is overdue, and never reaches the total.
+    pub(super) fn extrapolate(mut self, age: Duration) -> Self {
+        let Some(rate) = self.rate.filter(|rate| *rate > 0.0) else { return self };
+        let age = age.min(self.interval_max * EXTRAPOLATED_INTERVALS_MAX);
+        let mut amount = (rate * age.as_secs_f64()) as u64;
+        if let Some(total) = self.total() {
+            amount = amount.min(total.saturating_sub(self.progress.done) / 10 * 9);
+        }
+        self.progress.done = self.progress.done.saturating_add(amount);
+        if let Some(seconds @ 1..) = self.progress.seconds_left {
+            self.progress.seconds_left = Some(seconds.saturating_sub(age.as_secs()).max(1));
+        }
+        self
     }
 
     /// Returns a line of at most `width` characters that starts with `prefix`. If space is short,
@@ -98,12 +142,13 @@ impl ProgressBar {
             Some(total) => format!("{done}/{}", self.format_amount(total)),
             None => done,
         };
-        let mut figures = vec![amount];
+        let unit = if self.progress.activity.counts_bytes() { "" } else { " objects" };
+        let mut figures = vec![format!("{amount}{unit}")];
         if let Some(rate) = self.rate {
             if self.progress.activity.counts_bytes() {
                 figures.push(format!("{}/s", BinaryBytes(rate as u64)));
             } else {
-                figures.push(format!("{rate:.1}/s"));
+                figures.push(format!("{rate:.1}{unit}/s"));
             }
         }
         if let Some(seconds) = self.seconds_left() {
@@ -298,7 +343,7 @@ mod tests {
     fn a_repository_scan_counts_objects() {
         let first = Progress::new(Activity::RepositoryScan, 2_000, 2_020);
         let bar = bar_after(first, Progress { done: 2_004, ..first });
-        assert_eq!(bar.format_figures(), ["2004/2020", "0.5/s", "32s left"]);
+        assert_eq!(bar.format_figures(), ["2004/2020 objects", "0.5 objects/s", "32s left"]);
     }
 
     #[test]
@@ -321,5 +366,28 @@ mod tests {
             ["3.00 GiB/4.00 GiB", "256.00 MiB/s", "4s left"]
         );
         assert_eq!(second.to_string(), "* memory transfer progress: 6.25 %");
+    }
+
+    #[test]
+    fn an_estimate_of_the_node_gives_the_first_report_a_rate() {
+        let report = Progress { seconds_left: Some(24), ..Progress::new(COPY, GIB, 4 * GIB) };
+        assert_eq!(
+            ProgressBar::new(report, at(100)).format_figures(),
+            ["1.00 GiB/4.00 GiB", "128.00 MiB/s", "24s left"]
+        );
+    }
+
+    #[test]
+    fn the_bar_advances_between_reports_but_not_to_the_end() {
+        let bar = half_copied().extrapolate(Duration::from_secs(4));
+        assert_eq!(bar.format_figures(), ["2.50 GiB/4.00 GiB", "128.00 MiB/s", "12s left"]);
+        let bar = half_copied().extrapolate(Duration::from_secs(3_600));
+        assert_eq!(bar.format_figures()[0], "3.80 GiB/4.00 GiB");
+    }
+
+    #[test]
+    fn the_bar_stops_when_a_report_is_overdue() {
+        let bar = bar_after(Progress::new(COPY, 0, 100 * GIB), Progress::new(COPY, GIB, 100 * GIB));
+        assert_eq!(bar.extrapolate(Duration::from_secs(3_600)).progress.done, 4 * GIB);
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct StatusLine {
     is_enabled: bool,
     /// Set while the last line of the log is a progress report.
     bar: Option<ProgressBar>,
+    /// When the last line of the log arrived.
+    recorded_at: Instant,
 }
 
 impl StatusLine {
@@ -45,7 +47,13 @@ impl StatusLine {
     pub(super) fn begin(ctx: &Context<'_>, quiet: bool) -> Self {
         let started = Instant::now();
         let is_enabled = ctx.io.stderr_is_terminal && !ctx.json() && !quiet;
-        Self { started, next_redraw: started + REDRAW_INTERVAL, is_enabled, bar: None }
+        Self {
+            started,
+            next_redraw: started + REDRAW_INTERVAL,
+            is_enabled,
+            bar: None,
+            recorded_at: started,
+        }
     }
 
     /// Takes note of the next line of the job's log. A progress report updates the bar, and any
@@ -57,6 +65,10 @@ impl StatusLine {
                 None => self.bar = Some(ProgressBar::new(*progress, line.at)),
             },
             _ => self.bar = None,
+        }
+        self.recorded_at = Instant::now();
+        if self.has_bar() {
+            self.next_redraw = self.recorded_at;
         }
     }
 
@@ -90,7 +102,8 @@ impl StatusLine {
         let prefix = if n_jobs > 1 { format!("[{nth}/{n_jobs}] ") } else { String::new() };
         self.next_redraw = Instant::now() + REDRAW_INTERVAL;
         if let Some(bar) = &self.bar {
-            let text = bar.render(&prefix, ctx.status_width());
+            let text =
+                bar.extrapolate(self.recorded_at.elapsed()).render(&prefix, ctx.status_width());
             return ctx.show_status(&text);
         }
         let status = status.map_or("submitted", |status| status.as_str());
