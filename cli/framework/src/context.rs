@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -63,6 +64,7 @@ impl Connect for StateDirConnector {
 pub struct Connector {
     connect: Arc<dyn Connect>,
     notice: Arc<dyn Fn(&str) + Send + Sync>,
+    status_is_shown: Arc<AtomicBool>,
 }
 
 impl Connector {
@@ -77,15 +79,30 @@ impl Connector {
     ) -> Result<Client, ClientError> {
         let client = self.connect.connect(state_dir, endpoint).await?;
         let notice = Arc::clone(&self.notice);
-        Ok(client.with_delay_callback(Arc::new(move |reason, left| {
-            let left_s = left.as_secs();
-            notice(&format!(
-                "No master is reachable: {reason}. Guests keep running. Waiting up to {left_s} s.\n\
-                 `gantry local list` shows the guests of this node. If the other nodes are lost \
-                 for good, see `gantry state recover --help`."
-            ));
+        let status_is_shown = Arc::clone(&self.status_is_shown);
+        Ok(client.with_delay_callback(Arc::new(move |error, left| {
+            let clear =
+                if status_is_shown.swap(false, Ordering::Relaxed) { CLEAR_LINE } else { "" };
+            notice(&format!("{clear}{}", delay_notice(error, left)));
         })))
     }
+}
+
+/// Says why a request is waiting for a master, and what the user can do.
+fn delay_notice(error: &ClientError, left: Duration) -> String {
+    let reason = error.no_master_reason().unwrap_or_default();
+    let waiting = format!("Guests keep running. Waiting up to {} s.", left.as_secs());
+    if error.is_daemon_gone() {
+        return format!(
+            "The daemon of this node does not answer: {reason}. {waiting}\n\
+             `systemctl restart gantry` starts it; without systemd, run `gantry daemon`."
+        );
+    }
+    format!(
+        "No master is reachable: {reason}. {waiting}\n\
+         `gantry local list` shows the guests of this node. If the other nodes are lost for good, \
+         see `gantry state recover --help`."
+    )
 }
 
 /// The context passed to every command.
@@ -103,7 +120,7 @@ pub struct Context<'a> {
     verb: String,
     document: Option<Value>,
     /// Whether a status line is on the terminal and must be cleared before any other output.
-    status_is_shown: bool,
+    status_is_shown: Arc<AtomicBool>,
     /// The object names that the user typed. Used to suggest corrections for an unknown name.
     typed_names: Option<(Resource, Vec<String>)>,
     /// Printed on Ctrl-C: what is left half done, and how to recover.
@@ -128,7 +145,7 @@ impl<'a> Context<'a> {
             noun,
             verb,
             document: None,
-            status_is_shown: false,
+            status_is_shown: Arc::default(),
             typed_names: None,
             hint_if_interrupted: None,
         }
@@ -167,7 +184,11 @@ impl<'a> Context<'a> {
     /// Returns a connector for further connections, which the caller has to close.
     #[must_use]
     pub fn connector(&self) -> Connector {
-        Connector { connect: Arc::clone(&self.connect), notice: Arc::clone(&self.io.notice) }
+        Connector {
+            connect: Arc::clone(&self.connect),
+            notice: Arc::clone(&self.io.notice),
+            status_is_shown: Arc::clone(&self.status_is_shown),
+        }
     }
 
     /// Makes all further queries show the configuration as it was before change `revision`.
@@ -305,7 +326,7 @@ impl<'a> Context<'a> {
         let text: String = text.chars().take(usize::from(self.status_width())).collect();
         write!(self.io.stderr, "{CLEAR_LINE}{text}")?;
         self.io.stderr.flush()?;
-        self.status_is_shown = true;
+        self.status_is_shown.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -314,7 +335,7 @@ impl<'a> Context<'a> {
     /// # Errors
     /// `Failure::Stream` if the write fails.
     pub fn clear_status(&mut self) -> Result<(), CommandError> {
-        if std::mem::take(&mut self.status_is_shown) {
+        if self.status_is_shown.swap(false, Ordering::Relaxed) {
             write!(self.io.stderr, "{CLEAR_LINE}")?;
             self.io.stderr.flush()?;
         }

@@ -85,9 +85,9 @@ pub struct Client {
     pub(crate) at: Option<Revision>,
 }
 
-/// A callback that receives the reason why no master is reachable, and the request's remaining
-/// time.
-pub type DelayCallback = Arc<dyn Fn(&str, Duration) + Send + Sync>;
+/// A callback that receives the request's remaining time while no master is reachable, and an
+/// error that has a [`ClientError::no_master_reason`].
+pub type DelayCallback = Arc<dyn Fn(&ClientError, Duration) + Send + Sync>;
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -227,11 +227,11 @@ impl Client {
             match answer {
                 Ok(value) => return Ok(value),
                 Err(error) => {
-                    if let (Some(reason), Some(on_delay)) =
-                        (error.no_master_reason(), &self.on_delay)
+                    if error.no_master_reason().is_some()
+                        && let Some(on_delay) = &self.on_delay
                         && let Some(remaining) = attempts.take_due_notice()
                     {
-                        on_delay(reason, remaining);
+                        on_delay(&error, remaining);
                     }
                     attempts.back_off(M::WIRE_NAME, error).await?;
                 }

@@ -228,7 +228,7 @@ async fn print_job_log(
     client: &Client,
     job: JobId,
 ) -> Result<(), CommandError> {
-    let client = client.clone().with_delay_callback(Arc::new(|_reason, _left| {}));
+    let client = client.clone().with_delay_callback(Arc::new(|_error, _left| {}));
     match follow(ctx, &client, job, BatchPosition::SINGLE, false).await {
         Ok(end) => ctx.set_document(end.to_json()),
         Err(error) if matches!(*error.error, Failure::Client(_)) => {}
