@@ -22,6 +22,9 @@ pub enum BackupError {
     /// The location of a new repository already contains something else.
     #[error("{0} is neither empty nor a repository")]
     NotEmpty(String),
+    /// The server at this location returns a web page instead of the keyring.
+    #[error("{0} is not a Gantry repository: it answers with a web page; check the host and port")]
+    WebPage(String),
     /// The keyring at this location cannot be decrypted.
     #[error("the key does not open the repository in {0}")]
     WrongKey(String),

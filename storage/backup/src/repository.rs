@@ -158,11 +158,19 @@ impl OpenRepository {
             .ok_or_else(|| BackupError::Damaged(name.to_owned()))
     }
 
+    /// Whether the keyring is HTML, as from a server's web console or a proxy's login page.
+    fn serves_web_page(&self) -> bool {
+        let Ok(Some(object)) = self.store.get(KEYRING) else { return false };
+        let text = String::from_utf8_lossy(&object).to_lowercase();
+        text.contains("<html") || text.contains("<!doctype html")
+    }
+
     /// Opens an existing repository with its key or one of its pending keys.
     ///
     /// # Errors
-    /// [`BackupError::NoRepository`], [`BackupError::WrongKey`], [`BackupError::Io`] if it is
-    /// unreachable, and [`BackupError::Settings`] if its settings or its format are not usable.
+    /// [`BackupError::NoRepository`], [`BackupError::WebPage`], [`BackupError::WrongKey`],
+    /// [`BackupError::Io`] if it is unreachable, and [`BackupError::Settings`] if its settings or
+    /// its format are not usable.
     pub fn open(repository: &Repository) -> RepositoryResult<Self> {
         let opened = Self::open_unchecked(repository)?;
         let location = repository.place.clone();
@@ -180,6 +188,9 @@ impl OpenRepository {
                 "the repository has format {format}, which needs a newer Gantry"
             ))),
             Err(BackupError::Missing(_)) => Err(BackupError::NoRepository(location)),
+            Err(BackupError::Damaged(_)) if opened.serves_web_page() => {
+                Err(BackupError::WebPage(location))
+            }
             Err(BackupError::Damaged(_)) => Err(BackupError::WrongKey(location)),
             Err(BackupError::Io { source, .. }) => Err(io_error("open", &location)(source)),
             Err(error) => Err(error),

@@ -387,6 +387,16 @@ fn padding_is_not_backed_up() {
 }
 
 #[test]
+fn a_web_page_is_not_mistaken_for_a_wrong_key() {
+    let fixture = Fixture::new();
+    for keyring in ["repository", "repository-copy"] {
+        let path = std::path::Path::new(&fixture.repository.place).join(keyring);
+        std::fs::write(path, "<!DOCTYPE html><title>Log in</title>").expect("written");
+    }
+    assert!(matches!(OpenRepository::open(&fixture.repository), Err(BackupError::WebPage(_))));
+}
+
+#[test]
 fn a_location_with_other_content_does_not_become_a_repository() {
     let fixture = Fixture::new();
     fixture.back_up(1, b"content");

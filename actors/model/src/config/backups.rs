@@ -172,15 +172,20 @@ pub struct S3Location<'a> {
 /// Text that is not a [`RepositoryLocation`]. The error omits the text, which may contain a
 /// password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("place must be an absolute path, or s3:https://HOST[:PORT]/BUCKET[/PREFIX]")]
-pub struct InvalidRepositoryLocation;
+pub enum InvalidRepositoryLocation {
+    #[error("place must be an absolute path, or s3:https://HOST[:PORT]/BUCKET[/PREFIX]")]
+    Syntax,
+    /// The name of a bucket cannot be put in front of an IP address.
+    #[error("s3-vhost: needs a host name; use s3: with an IP address")]
+    VirtualHostIsAddress,
+}
 
 impl<'a> RepositoryLocation<'a> {
     /// Parses a repository location.
     ///
     /// # Errors
     /// [`InvalidRepositoryLocation`] if the text is neither an absolute path nor the URL of a
-    /// bucket.
+    /// bucket, or if it combines `s3-vhost:` with an IP address.
     pub fn parse(text: &'a str) -> Result<Self, InvalidRepositoryLocation> {
         let is_plain = |part: &str| {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
@@ -201,10 +206,23 @@ impl<'a> RepositoryLocation<'a> {
                 .then_some(Self::S3(S3Location { endpoint, bucket, prefix, is_virtual_hosted }))
         };
         let location = if text.starts_with('/') { Some(Self::Directory(text)) } else { s3() };
-        location
+        let location = location
             .filter(|_| text.len() <= 512 && !text.contains(char::is_control))
-            .ok_or(InvalidRepositoryLocation)
+            .ok_or(InvalidRepositoryLocation::Syntax)?;
+        if let Self::S3(bucket) = &location
+            && bucket.is_virtual_hosted
+            && has_ip_address(bucket.endpoint)
+        {
+            return Err(InvalidRepositoryLocation::VirtualHostIsAddress);
+        }
+        Ok(location)
     }
+}
+
+/// Whether the host in `SCHEME://HOST[:PORT]` is an IP address.
+fn has_ip_address(endpoint: &str) -> bool {
+    let host = endpoint.rsplit('/').next().and_then(|authority| authority.split(':').next());
+    host.is_some_and(|host| host.starts_with('[') || host.parse::<std::net::Ipv4Addr>().is_ok())
 }
 
 /// Which backups of each instance are kept; all if every number is 0. Periods count only if
@@ -408,5 +426,16 @@ mod tests {
         for bad in ["x", "s3:b", "s3:https://h", "s3:https://u:p@h/b", "s3:https://h/b/../c"] {
             assert!(RepositoryLocation::parse(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_virtual_host_needs_a_host_name() {
+        for bad in ["s3-vhost:http://192.0.2.1:9000/b", "s3-vhost:https://[::1]/b"] {
+            assert_eq!(
+                RepositoryLocation::parse(bad),
+                Err(InvalidRepositoryLocation::VirtualHostIsAddress)
+            );
+        }
+        assert!(RepositoryLocation::parse("s3-vhost:https://s3.example:9000/b").is_ok());
     }
 }
