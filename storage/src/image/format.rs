@@ -215,7 +215,11 @@ pub(super) fn describe(head: &[u8]) -> String {
         return "empty, or begins with nothing but zeros".to_owned();
     }
     let first: Vec<String> = head.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-    format!("of no known format (it begins with the bytes {})", first.join(" "))
+    format!(
+        "of no known format (it begins with the bytes {}; a raw image is recognized by its \
+         partition table, boot sector, file system or volume header)",
+        first.join(" ")
+    )
 }
 
 #[cfg(test)]
