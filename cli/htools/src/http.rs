@@ -42,18 +42,23 @@ impl TrustArgs {
 
 /// Why a document could not be fetched. The text includes the causes, so that the hint comes last.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot get '{url}': {}{}", ErrorChain(.problem), hint(.problem))]
+#[error("cannot get '{url}': {}{hint}", ErrorChain(.problem))]
 pub struct GetError {
     /// Contains neither the user nor the password.
     url: String,
     problem: RequestError,
+    hint: &'static str,
 }
 
-fn hint(problem: &RequestError) -> &'static str {
+fn hint(problem: &RequestError, url: &str) -> &'static str {
     if problem.is_tls() {
         "; name its authority with --cacert FILE, or use --insecure"
     } else if matches!(problem, RequestError::Status(StatusCode::UNAUTHORIZED)) {
-        "; name a user in the address: https://USER:PASSWORD@HOST:5080"
+        if Url::parse(url).is_ok_and(|url| !url.username().is_empty()) {
+            "; check the user and the password"
+        } else {
+            "; name a user in the address: https://USER:PASSWORD@HOST:5080"
+        }
     } else {
         ""
     }
@@ -75,9 +80,11 @@ pub(super) async fn get_with_trust(
         format!("https://{address}:{PORT}{path}")
     };
     let fetched = tokio::time::timeout(TIMEOUT, fetch(&url, trust.into_trust())).await;
-    fetched
-        .unwrap_or(Err(RequestError::TimedOut))
-        .map_err(|problem| GetError { url: strip_credentials(&url), problem })
+    fetched.unwrap_or(Err(RequestError::TimedOut)).map_err(|problem| GetError {
+        url: strip_credentials(&url),
+        hint: hint(&problem, &url),
+        problem,
+    })
 }
 
 /// Removes the user name and password from an address, so that it can be printed.
@@ -111,7 +118,7 @@ async fn fetch(url: &str, trust: Trust) -> Result<Vec<u8>, RequestError> {
 
 #[cfg(test)]
 mod tests {
-    use super::strip_credentials;
+    use super::{RequestError, StatusCode, hint, strip_credentials};
 
     #[test]
     fn passwords_are_not_shown() {
@@ -130,5 +137,12 @@ mod tests {
         ] {
             assert_eq!(strip_credentials(address), shown);
         }
+    }
+
+    #[test]
+    fn the_hint_asks_for_a_user_only_if_none_is_named() {
+        let refused = RequestError::Status(StatusCode::UNAUTHORIZED);
+        assert!(hint(&refused, "https://host:5080/2").contains("name a user"));
+        assert!(hint(&refused, "https://me:wrong@host:5080/2").contains("check the user"));
     }
 }
