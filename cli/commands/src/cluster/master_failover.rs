@@ -41,15 +41,17 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let client = ctx.client().await?;
     let old = client.query_cluster().await?.master;
+    let is_named = args.to.is_some();
     let name = target_node(ctx, args.to)?;
     ctx.record_typed_names(Resource::Node, &[name.to_string()]);
     let node = client.find_node_uuid(name.as_str()).await?;
     if node == old.uuid {
-        let text = format!(
-            "This commands must be run on the node where you want the new master to be. {} is \
-             already the master",
-            old.name
-        );
+        let advice = if is_named {
+            ""
+        } else {
+            "This commands must be run on the node where you want the new master to be. "
+        };
+        let text = format!("{advice}{} is already the master", old.name);
         let error = CommandError::new(CommandErrorKind::Failed, Failure::Message(text));
         return Err(error.hint("name another node with --to"));
     }
