@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use croner::parser::CronParser;
 use croner::{Cron, YEAR_UPPER_LIMIT};
 use jiff::SignedDuration;
 use jiff::civil::{self, DateTime};
@@ -242,6 +243,8 @@ fn parse_cron(text: &str) -> Result<Cron, ScheduleError> {
     if fields.len() != FIELD_NAMES.len() {
         return Err(ScheduleError::FieldCount(fields.len()));
     }
+    // As in Debian's cron, both day fields must match if one starts with `*`, even `*/2`.
+    let needs_both_days = fields[2].starts_with('*') || fields[4].starts_with('*');
     // croner's errors do not say which field is wrong, so each one is tried alone first.
     for (index, field) in fields.into_iter().enumerate() {
         let mut alone = ["*"; FIELD_NAMES.len()];
@@ -250,7 +253,8 @@ fn parse_cron(text: &str) -> Result<Cron, ScheduleError> {
             return Err(invalid_part(FIELD_NAMES[index], field));
         }
     }
-    Cron::from_str(text).map_err(|_| invalid_part("cron expression", text))
+    let parser = CronParser::builder().dom_and_dow(needs_both_days).build();
+    parser.parse(text).map_err(|_| invalid_part("cron expression", text))
 }
 
 /// The latest time that the clocks of `zone` have shown up to `at`. During the second pass of a

@@ -54,6 +54,11 @@ fn a_day_of_the_month_and_a_day_of_the_week_are_alternatives() {
 }
 
 #[test]
+fn both_days_must_match_if_one_starts_with_an_asterisk() {
+    check("0 0 */2 * MON", "UTC", "2026-01-02 12:00", &["2026-01-05 00:00", "2026-01-19 00:00"]);
+}
+
+#[test]
 fn skipped_times_are_due_once_at_the_end_of_the_gap() {
     let berlin = |schedule, expected: &[&str]| {
         check(schedule, "Europe/Berlin", "2026-03-28 23:30", expected);
