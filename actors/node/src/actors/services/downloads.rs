@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use gantry_host::stall::{ProgressFlag, WorkLock};
-use gantry_http::{DownloadProgress, RequestError};
+use gantry_http::{AttemptError, DownloadError, DownloadProgress, RequestError};
 use gantry_model::config::images::ImageSource;
 use gantry_model::ids::ImageUuid;
 use gantry_runtime::{Actor, Context, Protocol, SpawnError};
@@ -42,9 +42,18 @@ pub(crate) enum ImageDownloadError {
     #[error("cannot store it")]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Transfer(#[from] gantry_http::DownloadError),
+    Transfer(DownloadError),
+    #[error("TLS failed (to trust another CA, set SSL_CERT_FILE in the daemon's environment)")]
+    Tls(#[source] DownloadError),
     #[error("it has not finished within {days} days")]
     TimedOut { days: u64 },
+}
+
+impl From<DownloadError> for ImageDownloadError {
+    fn from(error: DownloadError) -> Self {
+        let is_tls = matches!(&error.cause, AttemptError::Request(request) if request.is_tls());
+        if is_tls { Self::Tls(error) } else { Self::Transfer(error) }
+    }
 }
 
 /// What the actor of a download publishes.
