@@ -176,11 +176,6 @@ impl<'a> Context<'a> {
         Ok(self.client.insert(client).clone())
     }
 
-    /// Drops the client so that the next request reconnects, for example after a daemon restart.
-    pub fn forget_connection(&mut self) {
-        self.client = None;
-    }
-
     /// Returns a connector for further connections, which the caller has to close.
     #[must_use]
     pub fn connector(&self) -> Connector {

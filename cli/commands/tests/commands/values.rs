@@ -74,6 +74,12 @@ impl ValueSlot<'_> {
     fn with_value(&self, value: &str) -> Vec<OsString> {
         match self.arg.get_long() {
             Some(long) => self.sample.with_args(&[&format!("--{long}"), value]),
+            // Options that followed the value would become part of the shell command.
+            None if self.arg.is_trailing_var_arg_set() => {
+                let mut words = self.sample.with_args(&[]);
+                words.push(value.into());
+                words
+            }
             None if matches!(self.arg.get_action(), ArgAction::Append) => {
                 self.sample.with_args(&[value])
             }
