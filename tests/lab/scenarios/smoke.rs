@@ -4,12 +4,18 @@ use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
 use crate::drbd::assert_in_sync;
 
+/// Checks that the supervision tree has this actor of lab1, such as `hv/kvm`.
+fn assert_has_actor(lab: &Machine, actor: &str) {
+    lab.run("gantry debug actors").assert_matches(&format!("/node/lab1.example/{actor} "));
+}
+
 #[test]
 #[ignore = "needs the lab"]
 fn lvm() {
     let lab = crate::lvm::cluster();
     lab.add_guest("-t plain -s 12M");
     lab.wait_for_guest_boot(1);
+    assert_has_actor(&lab, "storage/plain");
     lab.run("lvs --noheadings -o lv_tags xenvg").assert_is("originstname+web1");
     lab.run("gantry node volumes")
         .assert_matches(r"lab1.example +/dev/vdb +xenvg +.*\.disk0 +12M +web1");
@@ -30,6 +36,7 @@ fn drbd() {
     lab1.add_guest("-t drbd -n lab1:lab2 -s 8M");
     lab1.wait_for_guest_boot(1);
     assert_in_sync(&lab1);
+    assert_has_actor(&lab1, "storage/drbd");
     lab1.run("drbdsetup show").assert_matches(r"198\.51\.100\.2");
 
     lab1.run("gantry instance migrate -f web1");
@@ -50,6 +57,7 @@ fn rbd() {
     let [lab] = crate::shared::cluster_with_ceph();
     lab.add_guest("-t rbd -s 8M");
     lab.wait_for_guest_boot(1);
+    assert_has_actor(&lab, "storage/rbd");
     lab.run("rbd device list").assert_matches(r"rbd +guests .*\.rbd\.disk0");
 
     lab.run("gantry instance grow-disk web1 0 8M");
@@ -67,6 +75,7 @@ fn gluster() {
     let [lab] = crate::shared::cluster_with_gluster();
     lab.add_guest("-t gluster -s 8M");
     lab.wait_for_guest_boot(1);
+    assert_has_actor(&lab, "storage/gluster");
 
     lab.run("gantry instance grow-disk web1 0 8M");
     lab.run("stat -c %s /srv/brick/ganeti/*.0").assert_is("16777216");
@@ -86,6 +95,7 @@ fn kvm() {
     form_cluster(&machines, "--enabled-disk-templates file -H kvm:kvm_flag=enabled");
     lab.add_guest("-s 4M");
     lab.wait_for_guest_boot(1);
+    assert_has_actor(lab, "hv/kvm");
     lab.run("ls -l /proc/$(cat /var/lib/gantry/run/kvm/*/pid)/fd").assert_matches("kvm-vcpu");
 
     lab.run("gantry instance reboot -t soft web1");
@@ -111,6 +121,7 @@ fn xen() {
     lab.run("gantry instance add -n lab1 -s 4M --no-install -B memory=128 web1");
     lab.run("gantry instance startup web1");
     lab.wait_for("busybox ping -c 1 -W 5 192.0.2.77", " 0% packet loss");
+    assert_has_actor(&lab, "hv/xen-pvm");
     lab.run("xl list web1").assert_matches("^web1 +[0-9]+ +128 ");
 
     lab.run("gantry instance shutdown web1").assert_lacks("killed");
