@@ -234,6 +234,7 @@ fn the_key_is_not_changed_while_an_earlier_keyring_may_still_arrive() {
 
         expire_pending_markers(&fixture);
         open_with(&fixture, Fault::None).write_keyring(&first_key).expect("written");
+        fixture.repository.key = first_key;
         assert_eq!(list_pending_markers(&fixture), [""; 0]);
     }
 }
