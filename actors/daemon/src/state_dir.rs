@@ -422,13 +422,19 @@ impl StateDir {
     }
 
     /// Moves the log of a former Raft member aside, replacing an earlier copy, and removes the
-    /// cluster keys and the admin certificate. Does nothing if there is no log.
+    /// cluster keys and the admin certificate. If there is no log, it only removes the keys.
     ///
     /// # Errors
     /// [`StateDirError::File`] or [`StateDirError::Identity`] if a file cannot be moved or removed.
     pub fn archive_log(&self) -> Result<(), StateDirError> {
         let log = self.log_dir();
         let aside = self.0.join("log.outdated");
+        let identity = self.identity()?;
+        if !identity.load_cluster_keys().is_ok_and(|keys| keys.is_empty()) {
+            identity
+                .save_cluster_keys(&BTreeMap::new())
+                .map_err(|error| self.identity_error(error))?;
+        }
         if !log.exists() {
             return Ok(());
         }
@@ -436,12 +442,9 @@ impl StateDir {
             std::fs::remove_dir_all(&aside)
                 .map_err(|source| self.file_error("remove", &aside, source))?;
         }
-        let identity = self.identity()?;
         // Root may administer the cluster only on master candidates.
         identity.remove_credentials(Role::Admin).map_err(|error| self.identity_error(error))?;
-        durable::rename(&log, &aside)
-            .map_err(|source| self.file_error("move aside", &log, source))?;
-        identity.save_cluster_keys(&BTreeMap::new()).map_err(|error| self.identity_error(error))
+        durable::rename(&log, &aside).map_err(|source| self.file_error("move aside", &log, source))
     }
 
     /// Moves the log aside if the cluster was recovered without it. Returns the updated `file`.

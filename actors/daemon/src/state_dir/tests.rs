@@ -54,3 +54,17 @@ fn a_log_without_its_node_is_not_replaced() {
     let error = state_dir.check_no_log().expect_err("a cluster's");
     assert!(matches!(error, StateDirError::Orphaned { .. }), "{error}");
 }
+
+#[test]
+fn cluster_keys_are_removed_even_if_the_log_is_already_aside() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("node");
+    let state_dir = StateDir::new(&path);
+    state_dir.create().expect("makes");
+    std::fs::create_dir(path.join("log.outdated")).expect("makes");
+    let key = path.join("cluster.key");
+    std::fs::write(&key, format!("generation 1 {}\n", "5e".repeat(32))).expect("writes");
+    state_dir.archive_log().expect("removes");
+    assert_eq!(std::fs::read_to_string(&key).expect("reads"), "");
+    assert!(path.join("log.outdated").exists());
+}
