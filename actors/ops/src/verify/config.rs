@@ -73,6 +73,18 @@ pub fn check_config(
         }
     }
     for repository in state.repositories.values() {
+        if !repository.pending_keys.is_empty() {
+            let name = &repository.name;
+            let text = format!(
+                "a key change of repository {name} has not finished, so later backups may open \
+                 only with the new key"
+            );
+            let fix = format!(
+                "keep both key files and repeat `gantry repository modify --new-key-file FILE \
+                 {name}`"
+            );
+            findings.add_warning(Code::ClusterCfg, "", text, fix);
+        }
         if let Err(error) = check_schedule(repository, now) {
             let name = &repository.name;
             let text =

@@ -334,3 +334,23 @@ fn an_unfinished_migration_gets_the_advice_to_clean_up_not_to_stop() {
         .expect("it reports");
     assert!(output.contains("migrate --cleanup") && !output.contains("local stop"), "{output}");
 }
+
+#[test]
+fn an_unfinished_key_change_is_a_warning() {
+    let config = op("CLUSTER_VERIFY_CONFIG", json!({ "error_codes": true }));
+    let mut fixture = Fixture::new();
+    fixture.change_cluster(|cluster| cluster.candidate_pool_size = 1);
+    let fields =
+        json!({ "name": "main", "place": "/srv/b", "secrets": { "key": "5e".repeat(32) } });
+    let mut add = op("REPOSITORY_SET", fields);
+    let secret = gantry_model::names::SecretName("first".to_owned());
+    add.secret_mut().expect("has the field").take_plaintext(secret).expect("has secrets");
+    fixture.run(add);
+    assert_eq!(findings_of(&fixture, &config), [""; 0]);
+
+    let mut repository =
+        fixture.state.repositories.values().next().expect("added").as_ref().clone();
+    repository.pending_keys.push(repository.key.clone());
+    fixture.state.repositories.insert(repository.name.clone(), Arc::new(repository));
+    assert_eq!(findings_of(&fixture, &config), ["WARNING ECLUSTERCFG"]);
+}

@@ -10,6 +10,9 @@ use gantry_model::names::RepositoryName;
 
 use super::settings::Settings;
 
+const KEY_CHANGE_HINT: &str =
+    "later backups may open only with the new key: keep both key files and repeat the command";
+
 /// Change the schedule, the retention, the credentials or the key of a repository
 ///
 /// `gantry backup catalog INSTANCE` then shows which backups the next prune removes.
@@ -40,7 +43,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         super::add::add_key(&mut op, "--new-key-file", path, args.job.takes_effect())?;
     }
     let request = ctx.request(op, &args.job.op_options());
-    run_one(ctx, request, args.job.submit).await?;
+    let may_change_key = args.new_key_file.is_some() && args.job.takes_effect();
+    if let Err(error) = run_one(ctx, request, args.job.submit).await {
+        return Err(if may_change_key { error.hint(KEY_CHANGE_HINT) } else { error });
+    }
     if let Some(path) = args.new_key_file.filter(|_| args.job.takes_effect()) {
         ctx.prompt(&format!(
             "The new key is in {}. Keep a copy outside the cluster: a restore needs it.\n",
