@@ -2,7 +2,7 @@
 //!
 //! Each command writes two lines in the format of Ganeti's `commands.log`. The second line has the
 //! trace ID, which identifies the command in the logs of all nodes. Secret option values, join
-//! tokens, and the credentials and query strings of URLs are redacted.
+//! tokens, maintenance commands, and the credentials and query strings of URLs are redacted.
 //!
 //! [`Machine`](crate::machine::Machine) writes the file.
 
@@ -73,7 +73,11 @@ fn format_command_line(args: &[OsString]) -> String {
     let mut line = String::new();
     let mut is_secret = false;
     let mut follows_secret = false;
+    let shell_command = find_maintenance_command(args);
     for (index, arg) in args.iter().enumerate() {
+        if shell_command == Some(index) {
+            return format!("{line} {REDACTED}");
+        }
         let arg = arg.to_string_lossy();
         // Log only the program's name, because users do not type its path.
         let arg = if index == 0 { arg.rsplit('/').next().unwrap_or(&arg) } else { &arg };
@@ -99,6 +103,17 @@ fn format_command_line(args: &[OsString]) -> String {
         }
     }
     line
+}
+
+/// The index at which the shell command of `cluster maintain` may begin. That is the first word
+/// that is not an option, because a command cannot be told from the value of an option here.
+fn find_maintenance_command(args: &[OsString]) -> Option<usize> {
+    let words: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
+    let verb = words.iter().position(|word| word == "maintain")?;
+    if !words[..verb].iter().any(|word| word == "cluster" || word.ends_with("gnt-cluster")) {
+        return None;
+    }
+    (verb + 1..words.len()).find(|&index| !words[index].starts_with('-'))
 }
 
 /// Whether `option` is one of [`SECRET_OPTIONS`] or an abbreviation of one.
@@ -170,5 +185,14 @@ mod tests {
             "{}",
             truncated.len()
         );
+    }
+
+    #[test]
+    fn a_maintenance_command_is_redacted() {
+        let words = ["gantry", "cluster", "maintain", "--reboot", "--", "login", "-psesame"];
+        assert_eq!(line(&words), "gantry cluster maintain --reboot -- <redacted>");
+        let words = ["/usr/sbin/gnt-cluster", "maintain", "login sesame"];
+        assert_eq!(line(&words), "gnt-cluster maintain <redacted>");
+        assert_eq!(line(&["gantry", "node", "maintain", "n2"]), "gantry node maintain n2");
     }
 }

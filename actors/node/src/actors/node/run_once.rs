@@ -28,18 +28,21 @@ const PROCESS_FILE: &str = "process";
 const OUTPUT_FILE: &str = "output";
 const STATUS_FILE: &str = "status";
 
-/// A shell script whose arguments are the command, its timeout in seconds, and the file for its
-/// exit status. It syncs that file, because a reboot may follow immediately.
+/// The environment variable that holds the command. Unlike arguments, other users cannot read it.
+const COMMAND_VARIABLE: &str = "GANTRY_COMMAND";
+
+/// A shell script that runs [`COMMAND_VARIABLE`]. Its arguments are the timeout in seconds and the
+/// file for the exit status. It syncs that file, because a reboot may follow immediately.
 ///
 /// It first waits up to a minute for [`PROCESS_FILE`]. Otherwise a daemon that exits just then
 /// would leave a running command that the next daemon considers interrupted.
 const WRAPPER_SCRIPT: &str = r#"n=0
-until [ -e "${3%/*}/process" ]; do
+until [ -e "${2%/*}/process" ]; do
   [ $((n += 1)) -le 1200 ] && kill -0 "$GANTRY_PID" || exit
   sleep 0.05
 done
-timeout -k 10 "$2" /bin/sh -c "$1"
-echo $? >"$3.new" && sync "$3.new" && mv "$3.new" "$3" && sync "${3%/*}""#;
+timeout -k 10 "$1" /bin/sh -c 'eval "unset GANTRY_COMMAND; $GANTRY_COMMAND"'
+echo $? >"$2.new" && sync "$2.new" && mv "$2.new" "$2" && sync "${2%/*}""#;
 
 /// How much of the end of the output is returned. The end explains a failure, and the output file
 /// has the rest.
@@ -73,10 +76,13 @@ async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault>
     if let Some(spec) = request.shell
         && env.run_path_io(ERROR_CONTEXT, &dir, record_run_start).await?
     {
-        tracing::info!(command = spec.command, "starting a command for an administrator");
+        tracing::info!(run = %request.run, "starting a command for an administrator");
         let seconds = spec.timeout.0.div_ceil(1000).max(1).to_string();
-        let args = ["-c", WRAPPER_SCRIPT, "sh", &spec.command, &seconds];
-        let command = shell_command(env).args(args).arg(dir.join(STATUS_FILE));
+        let args = ["-c", WRAPPER_SCRIPT, "sh", &seconds];
+        let command = shell_command(env)
+            .env(COMMAND_VARIABLE, spec.command.as_str())
+            .args(args)
+            .arg(dir.join(STATUS_FILE));
         // If the command exited at once, it has written its status. If it never started, the run
         // counts as interrupted.
         match env.programs.spawn_daemon(command, &dir.join(OUTPUT_FILE)).await {
@@ -175,7 +181,7 @@ mod tests {
         use gantry_host::{Command, CommandRunner as _, RealRunner};
         let dir = tempfile::tempdir().expect("made");
         let has_run = async || {
-            let args = ["-c", WRAPPER_SCRIPT, "sh", "true", "60"];
+            let args = ["-c", WRAPPER_SCRIPT, "sh", "60"];
             let wrapper = Command::new("/bin/sh").args(args).arg(dir.path().join(STATUS_FILE));
             let _fails = RealRunner.run(wrapper.env("GANTRY_PID", i32::MAX.to_string())).await;
             dir.path().join(STATUS_FILE).exists()
@@ -183,6 +189,20 @@ mod tests {
         assert!(!has_run().await);
         std::fs::write(dir.path().join(PROCESS_FILE), "").expect("written");
         assert!(has_run().await);
+    }
+
+    #[tokio::test]
+    async fn the_command_comes_from_the_environment_and_is_not_passed_on() {
+        use gantry_host::{Command, CommandRunner as _, RealRunner};
+        let dir = tempfile::tempdir().expect("made");
+        std::fs::write(dir.path().join(PROCESS_FILE), "").expect("written");
+        let status = dir.path().join(STATUS_FILE);
+        let wrapper = Command::new("/bin/sh")
+            .env(COMMAND_VARIABLE, r#"test -z "$GANTRY_COMMAND" && exit 7"#)
+            .args(["-c", WRAPPER_SCRIPT, "sh", "60"])
+            .arg(status.clone());
+        RealRunner.run(wrapper).await.expect("ran");
+        assert_eq!(std::fs::read_to_string(status).expect("read"), "7\n");
     }
 
     #[test]
