@@ -32,6 +32,8 @@ opcode! {
         /// off, and then mark it offline. Takes no node locks, because the jobs that hold them may
         /// be waiting for that very machine. Not in Ganeti.
         prove: bool,
+        /// Fail, and switch nothing, if a guest may run on one of the nodes. Not in Ganeti.
+        if_idle: bool,
     }
 }
 
@@ -46,6 +48,7 @@ impl OobCommand {
             ignore_status: false,
             power_delay: OOB_POWER_DELAY.into(),
             prove: false,
+            if_idle: false,
         }
     }
 }

@@ -21,7 +21,8 @@ use gantry_model::names::NodeName;
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{OOB_TIMEOUT_MAX, OobCommand, OobOutcome, OobReport};
 use gantry_model::rpc::calls::{CallWithAnswer, NodeOob};
-use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +68,9 @@ impl LogicalUnit for OobCommand {
         if self.prove && (self.command != OobAction::PowerOff || self.node_names.is_empty()) {
             return refuse("only a power-off of named nodes can be confirmed".into());
         }
+        if self.if_idle && (self.prove || self.node_names.is_empty()) {
+            return refuse("if_idle needs named nodes, and cannot be combined with prove".into());
+        }
         Ok(())
     }
 
@@ -85,8 +89,12 @@ impl LogicalUnit for OobCommand {
         Ok(one_stage(names.into_iter().map(|name| (name, LockMode::Exclusive))))
     }
 
-    /// Checks that the nodes are still unreachable, because the job may have waited in the queue.
+    /// Checks that the nodes are still unreachable or idle, because the job may have waited.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        if self.if_idle {
+            let nodes = find_named_nodes(self, state)?;
+            return Ok(nodes.into_iter().map(|node| (node.uuid, FactQuery::Guests)).collect());
+        }
         let nodes = if self.prove { find_named_nodes(self, state)? } else { Vec::new() };
         Ok(nodes.into_iter().map(|node| (node.uuid, FactQuery::Node)).collect())
     }
@@ -114,6 +122,11 @@ impl LogicalUnit for OobCommand {
             let text =
                 format!("Cannot power off node {} because it is not marked offline", node.name);
             return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        if self.if_idle {
+            for node in &nodes {
+                check_idle(state, facts, node)?;
+            }
         }
         let machine = |node: &Node| Machine {
             node: node.uuid,
@@ -185,6 +198,26 @@ fn reject_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result
     };
     let text = format!("Operating on the master node {name} is not allowed for {command}; {hint}");
     Err(Fault::new(FaultCode::WrongInput, text))
+}
+
+/// Fails if a guest may run on the node. Without an answer, that holds for all of its instances.
+fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Result<(), Fault> {
+    let guest = match facts.answer(node.uuid, &TypedQuery::guests()) {
+        Some(guests) => guests
+            .iter()
+            .filter(|guest| state.instances.contains_key(&guest.instance))
+            .find(|guest| guest.state != GuestState::Shutdown)
+            .map(|guest| guest.name.clone()),
+        None => state
+            .instances
+            .values()
+            .find(|instance| node.powered && instance.primary == node.uuid)
+            .map(|instance| instance.name.clone()),
+    };
+    let Some(guest) = guest else { return Ok(()) };
+    let text =
+        format!("Cannot power off node {} because instance {guest} may run there", node.name);
+    Err(Fault::new(FaultCode::WrongState, text))
 }
 
 /// Checks that a power-off can be confirmed: the node is unreachable and has an out-of-band helper.

@@ -5,6 +5,7 @@
 //! continue from the record alone.
 
 mod action;
+mod arrivals;
 mod dispatch;
 mod moves;
 mod power;

@@ -22,6 +22,7 @@ use gantry_model::workflows::{
 };
 
 use super::action::{Action, Answer, BOOT_TIMEOUT, POLL_INTERVAL, Question, StepInput};
+use super::arrivals::{REPORT_LAG_MAX, find_arriving_jobs};
 use super::reporting::{find_job_failure, join_names, report_nodes, switched_nodes};
 use crate::{format_names, node};
 
@@ -116,6 +117,7 @@ fn switch_op(spec: &PowerSpec, machines: &[NodeName]) -> OobCommand {
     OobCommand {
         timeout: spec.oob_timeout.into(),
         ignore_status: true,
+        if_idle: spec.direction == PowerDirection::Off && !machines.is_empty(),
         power_delay: spec.power_delay.into(),
         ..OobCommand::new(action, machines.to_vec())
     }
@@ -195,16 +197,17 @@ impl Power<'_> {
     fn stop_guests(mut self) -> Action {
         let input = self.input;
         let timeout = self.spec.shutdown_timeout;
-        let has_submitted = self.submit_for_guests(|instance| {
-            (is_running(input, instance) != Some(false)).then(|| {
-                OpRequest::from(InstanceShutdown {
-                    instance_name: instance.name.clone(),
-                    timeout: timeout.into(),
-                    no_remember: true,
-                    force: true,
-                    ignore_offline_nodes: false,
-                })
+        let shutdown = |instance: &Instance| {
+            OpRequest::from(InstanceShutdown {
+                instance_name: instance.name.clone(),
+                timeout: timeout.into(),
+                no_remember: true,
+                force: true,
+                ignore_offline_nodes: false,
             })
+        };
+        let has_submitted = self.submit_for_guests(|instance| {
+            (is_running(input, instance) != Some(false)).then(|| shutdown(instance))
         });
         if has_submitted {
             return self.enter(PowerStage::Stopping);
@@ -215,8 +218,26 @@ impl Power<'_> {
                 .hint("no machine was switched off, because guests may run");
             return self.end(WorkflowStop::Failed(problem));
         }
+        let nodes = online_nodes(&input.state, &self.spec.nodes);
+        if let Some(ids) = format_names(find_arriving_jobs(input, &nodes)) {
+            let text = format!("Waiting for these jobs, which can start guests: {ids}");
+            return Action::announce(self.record, text, Action::Wait(POLL_INTERVAL));
+        }
+        // Other jobs may have started guests since their turn, so all of them get another one.
+        self.progress.last_guest = None;
+        let has_found_more = self.submit_for_guests(|instance| {
+            (is_running(input, instance) == Some(true)).then(|| shutdown(instance))
+        });
+        if has_found_more {
+            // The reports may not show yet what the last shutdowns have done.
+            let mut outcomes = self.record.jobs.iter().filter_map(|job| job.outcome.as_ref());
+            if outcomes.any(|outcome| !outcome.at.has_passed(REPORT_LAG_MAX, input.now)) {
+                return Action::Wait(POLL_INTERVAL);
+            }
+            return self.enter(PowerStage::Stopping);
+        }
         let machines = machines_to_switch(self.spec, input);
-        let nodes = names_of(&online_nodes(&input.state, &self.spec.nodes));
+        let nodes = names_of(&nodes);
         if let Some(names) = format_names(nodes.iter().filter(|name| !machines.contains(name))) {
             self.step.say(format!("These nodes vote or have no oob_program, and stay on: {names}"));
         }

@@ -113,3 +113,17 @@ fn an_aborted_power_on_says_in_which_state_it_leaves_the_nodes() {
         assert!(log.contains("These nodes are in service: node2.example"), "{log}");
     });
 }
+
+#[test]
+fn a_power_off_also_stops_the_guest_of_a_job_that_was_waiting() {
+    simulate(async {
+        let cluster = with_guests().await;
+        cluster.client().run_ok(ops::shutdown("a")).await;
+        cluster.client().run_ok(ops::delay(30_000)).await;
+        cluster.client().submit_one(ops::delay_on(FIRST, 20_000)).await;
+        let startup = cluster.client().submit_one(ops::startup("a")).await;
+        switch_off(&cluster).await;
+        cluster.client().wait(startup).await.expect_success();
+        assert_eq!(count_guests(&cluster).await, 0);
+    });
+}

@@ -200,3 +200,14 @@ fn powered_off_node_must_be_powered_on_before_it_is_set_online() {
     let node = &fixture.state.nodes[&node_id(2)];
     assert!(node.powered && !node.offline);
 }
+
+#[test]
+fn only_an_idle_node_is_powered_off_if_that_is_required() {
+    let op = || OobCommand { ignore_status: true, if_idle: true, ..oob(OobAction::PowerOff) };
+    let (code, text) = Fixture::with_running().check_error(op());
+    assert_eq!(code, FaultCode::WrongState);
+    assert!(text.ends_with("may run there"), "{text}");
+    let mut fixture = with_oob_helper();
+    fixture.run(op());
+    assert_eq!(fixture.nodes.powered_off.len(), 2);
+}
