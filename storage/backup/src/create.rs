@@ -6,6 +6,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::ops::Range;
+use std::time::Duration;
 
 use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
@@ -21,12 +22,13 @@ use crate::pending::Change;
 use crate::repository::{Entry, Header, OpenRepository, PruneMarker, StoredDisk, blob_name};
 use crate::seal::BlobId;
 use crate::source::Source;
+use crate::step_size::StepSize;
 use crate::store::{BufferPool, blob_directories, map_in_parallel};
 use crate::{BackupOperation, Progress, format_mib};
 
-/// The number of blobs per step. A higher value delays cancellation; a lower one leaves threads
+/// The most blobs per step. A higher value delays cancellation; a lower one leaves threads
 /// idle more often.
-const BLOBS_PER_STEP: usize = 64;
+const BLOBS_PER_STEP_MAX: usize = 64;
 
 /// Changed ranges are rounded to this size, so that a source cannot grow a map without limit.
 const PART_BYTES_MIN: u64 = 4096;
@@ -205,6 +207,7 @@ pub struct CreateOperation {
     /// Blobs that the repository already has, or that the current step stores.
     known_blobs: Mutex<HashSet<BlobId>>,
     total_bytes: u64,
+    step_size: StepSize,
 }
 
 impl CreateOperation {
@@ -257,6 +260,7 @@ impl CreateOperation {
                 sent_bytes: 0,
             },
             total_bytes: chunkers.iter().map(|cutter| cutter.length).sum(),
+            step_size: StepSize::new(BLOBS_PER_STEP_MAX),
             pruning: base.pruning,
             rewrites: base.rewrites_blobs,
             known_blobs: Mutex::new(known),
@@ -280,14 +284,14 @@ impl CreateOperation {
         let disk = format!("disk {}", self.header.disks.len());
         let buffers = BufferPool::default();
         let chunks = std::iter::from_fn(|| cutter.next_chunk(buffers.take()).transpose())
-            .take(BLOBS_PER_STEP);
+            .take(self.step_size.n_blobs());
         let stored = map_in_parallel(self.repository.store.n_workers(), chunks, |cut| {
             let Chunk { content, extents } = cut.map_err(io_error("read", &disk))?;
             let blob = (!content.is_empty()).then(|| self.store_blob(&content)).transpose()?;
             buffers.recycle(content);
             Ok::<_, BackupError>(blob.map(|blob| (blob, extents)))
         })?;
-        let has_ended = stored.len() < BLOBS_PER_STEP;
+        let has_ended = stored.len() < self.step_size.n_blobs();
         for ((id, sent_bytes), extents) in stored.into_iter().flatten() {
             let blob = cutter.new_map.blobs.len() as u32;
             cutter.new_map.blobs.push(id);
@@ -346,6 +350,10 @@ impl CreateOperation {
 }
 
 impl BackupOperation for CreateOperation {
+    fn adapt_step_size(&mut self, last_step: Duration) {
+        self.step_size.adapt(last_step);
+    }
+
     fn step(&mut self) -> Result<Progress, BackupError> {
         let Some(mut cutter) = self.chunkers.pop_front() else {
             return self.finish().map(Progress::Done);

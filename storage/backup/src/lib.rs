@@ -25,6 +25,7 @@ mod restore;
 mod s3;
 mod seal;
 mod source;
+mod step_size;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,9 @@ pub trait BackupOperation: Send {
     /// [`BackupError::Io`] if the repository or a disk fails. Other variants report damage or a
     /// concurrent prune.
     fn step(&mut self) -> Result<Progress, BackupError>;
+
+    /// Says how long the last step took, so that steps can be smaller if the repository is slow.
+    fn adapt_step_size(&mut self, _last_step: std::time::Duration) {}
 
     /// Cleans up after a failure or cancellation, so that other operations are not blocked.
     ///

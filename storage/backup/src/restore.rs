@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::ops::Range;
+use std::time::Duration;
 
 use gantry_host::BulkWriter;
 use gantry_model::config::backups::BackupId;
@@ -12,11 +13,12 @@ use crate::error::{BackupError, io_error};
 use crate::map::DiskMap;
 use crate::repository::{Entry, OpenRepository, blob_name};
 use crate::source::Source;
+use crate::step_size::StepSize;
 use crate::store::map_in_parallel;
 use crate::{BackupOperation, Progress, format_mib};
 
 /// How many blobs a step keeps in memory.
-const BLOBS_PER_STEP: usize = 32;
+const BLOBS_PER_STEP_MAX: usize = 32;
 
 /// How many bytes a step zeroes. Some storage has to write them all.
 const STEP_ZERO_BYTES: u64 = 256 << 20;
@@ -33,6 +35,7 @@ pub struct RestoreOperation {
     done_bytes: u64,
     /// The length of all extents.
     total_bytes: u64,
+    step_size: StepSize,
     zeros: Vec<Range<u64>>,
 }
 
@@ -66,14 +69,24 @@ impl RestoreOperation {
         map.extents.sort_by_key(|extent| extent.blob);
         let entry = repository.select_entries(Some(instance), Some(id))?.pop();
         let total_bytes = map.extents.iter().map(|extent| u64::from(extent.length)).sum();
-        Ok(Self { repository, entry, target, map, n_done: 0, done_bytes: 0, total_bytes, zeros })
+        Ok(Self {
+            repository,
+            entry,
+            target,
+            map,
+            n_done: 0,
+            done_bytes: 0,
+            total_bytes,
+            step_size: StepSize::new(BLOBS_PER_STEP_MAX),
+            zeros,
+        })
     }
 
     fn write_blobs(&mut self) -> Result<(), BackupError> {
         let next = self.map.extents[self.n_done..].chunk_by(|a, b| a.blob == b.blob);
         let fetched = map_in_parallel(
             self.repository.store.n_workers(),
-            next.take(BLOBS_PER_STEP),
+            next.take(self.step_size.n_blobs()),
             |extents| {
                 let id = &self.map.blobs[extents[0].blob as usize];
                 self.repository.read_blob(id).map(|content| (id, content, extents))
@@ -116,6 +129,10 @@ impl RestoreOperation {
 }
 
 impl BackupOperation for RestoreOperation {
+    fn adapt_step_size(&mut self, last_step: Duration) {
+        self.step_size.adapt(last_step);
+    }
+
     fn step(&mut self) -> Result<Progress, BackupError> {
         if self.n_done < self.map.extents.len() {
             self.write_blobs()?;

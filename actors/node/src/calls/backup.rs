@@ -150,7 +150,9 @@ async fn advance(
             check_scratch(env).await?;
         }
         let mut work = operation.take().ok_or(Canceled)?;
-        let (progress, work) = run_repository_io(env, move || Ok((work.step(), work))).await?;
+        let step_started_at = Instant::now();
+        let (progress, mut work) = run_repository_io(env, move || Ok((work.step(), work))).await?;
+        work.adapt_step_size(step_started_at.elapsed());
         *operation = Some(work);
         gantry_host::stall::report_progress();
         match progress? {
