@@ -4,7 +4,7 @@
 
 use gantry_engine::state::{ClusterState, WorkflowStep, WorkflowStop};
 use gantry_model::errors::Fault;
-use gantry_model::names::NodeName;
+use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{NodeSetParams, OobCommand, OpCode, OpRequest, TagsSet};
 use gantry_model::tags::TagObject;
@@ -53,7 +53,7 @@ pub(super) fn step(
         return moves.abort();
     }
     if let Some(problem) = find_job_failure(record) {
-        return moves.fail(problem.hint(REPLAN_HINT));
+        return moves.fail(moves.add_cleanup_hints(problem).hint(REPLAN_HINT));
     }
     match progress.stage {
         MoveStage::New if !plan.power_on.is_empty() => moves.power_on(),
@@ -87,6 +87,20 @@ impl Moves<'_> {
     fn enter(&self, stage: MoveStage) -> WorkflowStep {
         let progress = MoveProgress { stage, ..self.progress.clone() };
         WorkflowStep { progress: Some(WorkflowProgress::Moves(progress)), ..Default::default() }
+    }
+
+    /// Names the instances of the last jobs whose migration is unfinished.
+    fn add_cleanup_hints(&self, mut problem: WorkflowProblem) -> WorkflowProblem {
+        for job in &self.record.jobs {
+            let Ok(name) = InstanceName::new(&job.subject) else { continue };
+            let instance = self.input.state.instance_by_name(&name);
+            if instance.is_some_and(|instance| instance.open_migration.is_some()) {
+                problem = problem.hint(format!(
+                    "a migration did not finish; run `gnt-instance migrate --cleanup {name}`"
+                ));
+            }
+        }
+        problem
     }
 
     fn power_on(&self) -> Action {
