@@ -76,7 +76,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return watch::run(ctx, &query, interval.into(), &list).await;
     }
     let tree = ctx.client().await?.query_actor_tree(&query).await?;
-    print_tree(ctx, &tree, &list)
+    print_tree(ctx, &tree, &list)?;
+    if tree.nodes.is_empty() {
+        return Err(CommandError::failure("no node has answered"));
+    }
+    Ok(())
 }
 
 fn print_tree(
