@@ -50,10 +50,9 @@ pub(super) async fn run_rolling(
     let unfinished = find_unfinished(&client).await?;
     if let Some(record) = &unfinished {
         let pending = progress_of(record).pending;
-        ctx.print_line(&format!(
-            "Continuing on {}",
-            join_names(pending.iter().map(NodeName::as_str))
-        ))?;
+        if task.only_plan {
+            ctx.print_line(&format!("Unfinished on {}", join_pending_nodes(record)))?;
+        }
         nodes.retain(|node| pending.contains(&node.name));
     } else {
         show_plan(ctx, &client, &task).await?;
@@ -73,6 +72,7 @@ pub(super) async fn run_rolling(
     ctx.hint_if_interrupted = Some(MAY_HAVE_STARTED_HINT.to_owned());
     if let Some(record) = unfinished {
         client.continue_rolling_workflow(record.id, task.spec, task.commands).await?;
+        ctx.print_line(&format!("Continuing on {}", join_pending_nodes(&record)))?;
         return watch(ctx, &client, record.id, record.log_serial()).await;
     }
     let defaults = job_defaults(ctx);
@@ -108,6 +108,11 @@ fn progress_of(record: &WorkflowRecord) -> RollingProgress {
     } else {
         RollingProgress::default()
     }
+}
+
+fn join_pending_nodes(record: &WorkflowRecord) -> String {
+    let pending = progress_of(record).pending;
+    join_names(pending.iter().map(NodeName::as_str))
 }
 
 async fn show_plan(
