@@ -179,7 +179,7 @@ fn abort(progress: &RepairProgress) -> Action {
         step.warn("The tags of the last pass were not changed.");
     }
     step.say("Aborted. Repairs that have begun continue; the next `harep` records their results.");
-    step.say("No node was changed.");
+    step.say("Instances that were already moved stay where they are.");
     Action::stop(step, WorkflowStop::Aborted)
 }
 
