@@ -77,8 +77,7 @@ pub struct Progress {
     pub total_bytes: u64,
     /// Bytes of memory that are still to be sent, if the hypervisor tells.
     pub remaining_bytes: Option<u64>,
-    /// Whether to [switch](PostCopy::switch_step) to post-copy now. Set only if the limits allow
-    /// it.
+    /// Whether to [switch](PostCopy::switch) to post-copy now. Set only if the limits allow it.
     pub should_switch: bool,
 }
 
