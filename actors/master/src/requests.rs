@@ -31,11 +31,6 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 /// snapshot and the cluster key. For a dead node, waiting longer would not help.
 const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a node must count as down before a job stops waiting for it. A node reconnects when it
-/// changes its role, and counts as down until the master has recorded the disconnect. Every role
-/// change of a dead node takes this much longer.
-const RECONNECT_GRACE: Duration = Duration::from_secs(1);
-
 /// The membership requests of one master term.
 #[derive(Clone, Default)]
 pub(crate) struct SharedRequests {
@@ -88,24 +83,6 @@ pub(crate) async fn poll_until(condition: impl Fn() -> bool, timeout: Duration) 
     let deadline = Instant::now() + timeout;
     while !condition() {
         if Instant::now() >= deadline {
-            return false;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    true
-}
-
-/// Polls until `is_done`. Returns false after [`ROLE_CHANGE_TIMEOUT`], or once `is_down` has been
-/// true for [`RECONNECT_GRACE`].
-async fn poll_unless_down(is_done: impl Fn() -> bool, is_down: impl Fn() -> bool) -> bool {
-    let mut last_up = Instant::now();
-    let deadline = last_up + ROLE_CHANGE_TIMEOUT;
-    while !is_done() {
-        let now = Instant::now();
-        if !is_down() {
-            last_up = now;
-        }
-        if now >= deadline || now >= last_up + RECONNECT_GRACE {
             return false;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -186,7 +163,9 @@ async fn await_in_service(context: &MasterContext, node: NodeUuid) -> Result<(),
         context.requests.has_confirmed(&context.state(), node)
             && peer.is_some_and(|peer| context.down_nodes.has_reported(peer.node, peer.boot))
     };
-    if poll_unless_down(is_in_service, || is_down(context, node)).await {
+    if poll_until(|| is_in_service() || is_down(context, node), ROLE_CHANGE_TIMEOUT).await
+        && is_in_service()
+    {
         return Ok(());
     }
     let text = "the node will take its new role as soon as it responds: check `gnt-node list`";
@@ -202,7 +181,13 @@ async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(),
             && (!should_be_member() || is_voting_settled(context, node))
     };
     context.requests.changed.notify_waiters();
-    if poll_unless_down(is_done, || should_be_member() && is_down(context, node)).await {
+    if poll_until(
+        || is_done() || (should_be_member() && is_down(context, node)),
+        ROLE_CHANGE_TIMEOUT,
+    )
+    .await
+        && is_done()
+    {
         return Ok(());
     }
     let text = if !should_be_member() {
@@ -260,20 +245,4 @@ fn check_may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
         names.join("\n")
     );
     Err(Fault::new(FaultCode::WrongState, text))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_wait_outlasts_a_reconnect_but_not_a_dead_node() {
-        let start = Instant::now();
-        let is_done = || start.elapsed() >= RECONNECT_GRACE * 3;
-        assert!(poll_unless_down(is_done, || start.elapsed() < RECONNECT_GRACE / 2).await);
-
-        let start = Instant::now();
-        assert!(!poll_unless_down(|| false, || true).await);
-        assert!(start.elapsed() < RECONNECT_GRACE * 2);
-    }
 }
