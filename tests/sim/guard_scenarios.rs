@@ -8,6 +8,7 @@ use std::time::Duration;
 use gantry_model::fault_injection;
 use gantry_model::fault_injection::Guard;
 use gantry_model::opcodes::NodeSetParams;
+use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;
 
 use crate::{MachineNumber, SimCluster, ops};
@@ -22,11 +23,16 @@ pub struct GuardScenario {
 }
 
 /// Every scripted scenario.
-pub const GUARD_SCENARIOS: [GuardScenario; 2] = [
+pub const GUARD_SCENARIOS: [GuardScenario; 3] = [
     GuardScenario {
         guard: Guard::MasterTerm,
         violation: "a voter forgot its vote because a past master told it to",
         run: || simulate(voter_obeys_stale_removal()),
+    },
+    GuardScenario {
+        guard: Guard::Intent,
+        violation: "a start that a power loss had interrupted booted its guest a second time",
+        run: || simulate(interrupted_start_is_repeated()),
     },
     GuardScenario {
         guard: Guard::Lease,
@@ -75,6 +81,21 @@ async fn voter_obeys_stale_removal() -> bool {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(votes(&cluster), "nobody has taken its vote");
     cluster.needs_role_change(victim)
+}
+
+/// A node loses power after it has started a guest, but before it has recorded that. The master
+/// then sends the call again. Returns whether the guest was started twice with the same epoch.
+async fn interrupted_start_is_repeated() -> bool {
+    let mut cluster = SimCluster::with_pool(7, 2, 1).await;
+    let node = MachineNumber(2);
+    cluster.crash_agent_at(node, CrashSpec { call: "instance.start", at: CrashAt::AfterEffect });
+    let client = cluster.client_at(MachineNumber(1));
+    let job = client.submit_one(ops::create("web1", node)).await;
+    cluster.wait_until("the agent dies", |cluster| cluster.is_down(node)).await;
+    cluster.lose_power(node, None).await;
+    cluster.restart(node).await;
+    client.wait(job).await;
+    !cluster.guests().violations().await.expect("a store in memory").is_empty()
 }
 
 /// A partitioned master still believes that it leads, and is asked about a job that its successor

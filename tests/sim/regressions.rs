@@ -20,4 +20,4 @@ pub const REGRESSIONS: &[(u64, &str)] = &[
 /// For each guard, a seed that causes a violation when the guard is disabled. If a seed stops doing
 /// so, `simulate --prove` searches for another one, which takes minutes; put that seed here.
 pub const GUARD_SEEDS: &[(Guard, u64)] =
-    &[(Guard::Quorum, 0), (Guard::Intent, 7), (Guard::Fsync, 1), (Guard::LockRelease, 2)];
+    &[(Guard::Quorum, 0), (Guard::Fsync, 1), (Guard::LockRelease, 2)];
