@@ -62,7 +62,7 @@ impl Storage for ProviderRouter {
         }
     }
 
-    /// One timeout applies to all disks, so it is that of the slowest provider.
+    /// One timeout applies to all disks, so use the longest timeout of any provider.
     fn response_timeout(&self) -> Duration {
         let timeouts = self.registered.values().map(|provider| provider.response_timeout());
         timeouts.fold(self.scripts.response_timeout(), Duration::max)

@@ -73,7 +73,7 @@ impl WorkflowSpec {
     }
 }
 
-/// How far a workflow has got. The variant is always that of its [`WorkflowSpec`].
+/// A workflow's progress. Its variant always matches the workflow's [`WorkflowSpec`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -108,7 +108,7 @@ impl WorkflowProgress {
     }
 }
 
-/// What a workflow would do. The variant is that of its [`WorkflowSpec`].
+/// What a workflow would do. Its variant matches the workflow's [`WorkflowSpec`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkflowPreview {

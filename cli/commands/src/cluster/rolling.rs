@@ -33,7 +33,7 @@ pub(super) struct RollingTask {
 /// A binary that is copied to all nodes first, because it is too large for the cluster's log.
 pub(super) struct NewProgram {
     pub(super) bytes: Vec<u8>,
-    /// Its path on a node is that of the daemon's program, this text, and the node's name.
+    /// On a node, the file's path is the daemon's path, followed by this text and the node's name.
     pub(super) infix: String,
 }
 

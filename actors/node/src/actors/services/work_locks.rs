@@ -1,4 +1,4 @@
-//! The locks that keep an actor's work from overlapping with that of its predecessor.
+//! Locks that make a restarted actor wait until the work from before its restart has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

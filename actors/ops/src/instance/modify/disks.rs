@@ -82,7 +82,7 @@ fn pool<'a>(values: &'a DiskValues, template: DiskTemplate, cluster: &'a Cluster
     values.vg.as_deref().unwrap_or_else(|| (template.rules().pool)(cluster))
 }
 
-/// The provider of new `ext` disks: the requested one, or else that of the first disk.
+/// The provider of new `ext` disks: the requested one, or else the first disk's provider.
 fn new_provider<'a>(op: &'a InstanceSetParams, instance: &'a Instance) -> Option<&'a str> {
     let requested = op.ext_params.get(PROVIDER).map(String::as_str);
     requested.or_else(|| instance.disks.first()?.location.provider())
