@@ -5,7 +5,8 @@
 //! 2. The source node sends its guest through a [`MigrationChannel`] to that endpoint. Afterwards
 //!    the guest is stopped on the source and has not started on the target.
 //! 3. The target node resumes the guest. Only the target's result counts, because the source may
-//!    report success even though the target could not use the data.
+//!    report success even though the target could not use the data. It takes a paused guest over
+//!    in the same way, but leaves it paused.
 //!
 //! If the last step fails, the guest is removed from the target and resumed on the source. So a
 //! guest never runs twice, and a migration never kills it. [`PostCopy`] trades the second guarantee
@@ -129,7 +130,7 @@ pub trait LiveMigration: Send + Sync {
     ///
     /// # Errors
     /// [`HvError::MigrationCanceled`] if canceled, or another variant such as [`HvError::NotSent`].
-    /// The guest is then still executing here, or does so after [`LiveMigration::resume`].
+    /// The guest is then as before, or is so after [`LiveMigration::resume`].
     fn migrate<'a>(
         &'a self,
         migration: OutgoingMigration,
@@ -144,6 +145,17 @@ pub trait LiveMigration: Send + Sync {
     /// ([`HvError::NotArrived`]); an outgoing guest keeps its memory.
     fn resume(&self, instance: InstanceUuid, epoch: RunEpoch)
     -> BoxFuture<'_, Result<(), HvError>>;
+
+    /// Like [`LiveMigration::resume`], for a guest that was paused before its migration. This node
+    /// has the guest afterwards and reports it as paused, so a start lets it execute.
+    ///
+    /// # Errors
+    /// As for `resume`, or [`HvError::Unsupported`] if the hypervisor sends no paused guests.
+    fn keep_paused(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>>;
 
     /// Determines the outcome of an intent from the actual state of the guest.
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery>;

@@ -70,7 +70,12 @@ impl FakeHypervisor {
         .await
     }
 
-    async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
+    async fn resume_guest(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+        paused: bool,
+    ) -> Result<(), HvError> {
         let local = self.lookup(instance).await?;
         let Some(guest) = local.guest.filter(|guest| guest.spec.epoch == epoch) else {
             // If the guest ran here and has exited since, an earlier attempt has resumed it.
@@ -87,7 +92,11 @@ impl FakeHypervisor {
         }
         let resumed = self
             .apply_effect(FakeEffect::Resume, instance, move |store, node| {
-                store.resume(node, instance)
+                if paused {
+                    store.keep_paused(node, instance)
+                } else {
+                    store.resume(node, instance)
+                }
             })
             .await;
         if resumed.is_err() && guest.incoming {
@@ -164,7 +173,15 @@ impl LiveMigration for FakeHypervisor {
         instance: InstanceUuid,
         epoch: RunEpoch,
     ) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.resume_guest(instance, epoch))
+        Box::pin(self.resume_guest(instance, epoch, false))
+    }
+
+    fn keep_paused(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.resume_guest(instance, epoch, true))
     }
 
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery> {
@@ -219,6 +236,24 @@ impl LockedStore<'_, '_> {
             self.send_event(node, instance, source.spec.epoch, GuestChange::Stopped);
         }
         self.update_guest(&target, instance, |guest| guest.memory_received = true)?;
+        Ok(())
+    }
+
+    /// Gives a guest that has not begun to the target of a migration, or back to the source. If
+    /// another node could also let it execute, records a violation and proceeds.
+    fn keep_paused(&mut self, node: &str, instance: InstanceUuid) -> io::Result<()> {
+        for other in self.nodes_with(instance)?.iter().filter(|other| *other != node) {
+            let guest = self.guest(other, instance)?;
+            if guest.is_some_and(|guest| !guest.incoming && !guest.migrated_away) {
+                self.record_violation(&format!(
+                    "guest {instance} was kept paused on {node} while {other} has it"
+                ))?;
+            }
+        }
+        self.update_guest(node, instance, |guest| {
+            guest.incoming = false;
+            guest.migrated_away = false;
+        })?;
         Ok(())
     }
 

@@ -16,9 +16,11 @@ use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{CallOutcome, MigrationStage, Recovery};
 use gantry_model::rpc::facts::MovableGuest;
+use gantry_model::rpc::report::GuestState;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
+use super::qmp::block::BlockdevSetActive;
 use super::qmp::machine::{Cont, QomGet, QueryStatus, QueryVersion, RunState, Stop, VersionTriple};
 use super::qmp::migration::{
     Capability, CapabilityStatus, Migrate, MigrateCancel, MigrateContinue, MigrateSetCapabilities,
@@ -104,6 +106,9 @@ impl KvmHypervisor {
         let compatible_versions = compatible_versions(&version);
         let machine = machine.map(str::to_owned);
         let Some(report) = self.query_report(attached).await? else { return Ok(None) };
+        if report.state == GuestState::Paused {
+            check_not_quiesced(attached)?;
+        }
         Ok(Some(MovableGuest {
             report,
             machine,
@@ -160,9 +165,14 @@ impl KvmHypervisor {
         channel: &dyn MigrationChannel,
     ) -> Result<(), HvError> {
         let instance = migration.instance;
-        match self.query_run_state(instance).await? {
+        let state = self.query_run_state(instance).await?;
+        let was_paused = matches!(state, RunState::Paused | RunState::Prelaunch);
+        match state {
             RunState::Postmigrate => return Ok(()),
             RunState::Running => {}
+            RunState::Paused | RunState::Prelaunch => {
+                self.with_guest(instance, async |guest| check_not_quiesced(guest)).await?;
+            }
             // The target resumes the guest with `cont`, which is meant for one that was awake.
             RunState::Suspended => {
                 self.with_guest(instance, async |guest| guest.wake_if_suspended().await).await?;
@@ -181,7 +191,7 @@ impl KvmHypervisor {
             Err(error) => Err(error),
         };
         if sent.is_err()
-            && let Err(error) = self.resume_locally(instance).await
+            && let Err(error) = self.resume_locally(instance, was_paused).await
         {
             // The job resumes the guest when it rolls back, and reports it if that fails, too.
             tracing::warn!(%instance, %error, "cannot resume a guest after a failed migration");
@@ -331,11 +341,17 @@ impl KvmHypervisor {
     }
 
     /// Resumes the guest on the source after a failed migration. QEMU does that itself, unless we
-    /// paused the guest beforehand.
-    async fn resume_locally(&self, instance: InstanceUuid) -> Result<(), HvError> {
+    /// paused the guest beforehand. With `paused`, the guest is paused afterwards.
+    async fn resume_locally(&self, instance: InstanceUuid, paused: bool) -> Result<(), HvError> {
         let started = Instant::now();
         loop {
             match self.query_run_state(instance).await? {
+                RunState::Paused | RunState::Prelaunch | RunState::IoError if paused => {
+                    return Ok(());
+                }
+                RunState::Running | RunState::Postmigrate if paused => {
+                    return self.with_guest(instance, pause_again).await;
+                }
                 // A guest that has ended or suspended itself does not react to `cont`.
                 RunState::Running
                 | RunState::Suspended
@@ -357,8 +373,13 @@ impl KvmHypervisor {
     /// Resumes the guest. A failure is definite only if the guest has never executed here.
     /// Otherwise it may have written to its disks, and the source must not resume with its old
     /// memory.
-    async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
-        let error = match self.try_resume(instance, epoch).await {
+    async fn resume_guest(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+        paused: bool,
+    ) -> Result<(), HvError> {
+        let error = match self.try_resume(instance, epoch, paused).await {
             Err(error) if !matches!(error, HvError::OtherEpochRuns { .. }) => error,
             result => return result,
         };
@@ -372,7 +393,12 @@ impl KvmHypervisor {
         }
     }
 
-    async fn try_resume(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
+    async fn try_resume(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+        paused: bool,
+    ) -> Result<(), HvError> {
         let dir = self.run_dir(instance);
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
@@ -397,10 +423,13 @@ impl KvmHypervisor {
             if !has_switched {
                 self.cancel_migration(instance).await?;
             }
-            return self.resume_locally(instance).await;
+            return self.resume_locally(instance, paused).await;
         }
         let Err(error) = wait_until_loaded(attached).await else {
-            return self.begin_execution(&dir, attached, false).await.map(|_| ());
+            if paused {
+                activate_disks(attached).await?;
+            }
+            return self.begin_execution(&dir, attached, paused).await.map(|_| ());
         };
         // A QEMU that exits closes its monitor before its process is gone.
         let is_exiting = matches!(error, HvError::Qmp { source: QmpError::Closed { .. }, .. });
@@ -504,6 +533,39 @@ async fn set_capabilities(
     attached.execute(MigrateSetCapabilities { capabilities }).await
 }
 
+/// Refuses a guest that an unfinished job has paused. Only this node's record says what to undo.
+fn check_not_quiesced(guest: &AttachedGuest) -> Result<(), HvError> {
+    let record = guest.record();
+    if record.disk_ops.is_switching {
+        return Err(HvError::Switching);
+    }
+    if record.disk_ops.is_quiesced {
+        let reason = "an unfinished snapshot or copy of its disks has paused it".to_owned();
+        return Err(HvError::NotSent { instance: guest.instance(), reason });
+    }
+    Ok(())
+}
+
+/// Takes back a paused guest that was sent. Only `cont` ends QEMU's state `postmigrate`, in which
+/// the guest counts as moved, has no disks and cannot migrate again. So it executes for a moment.
+async fn pause_again(guest: &AttachedGuest) -> Result<(), HvError> {
+    guest.execute_slow(Cont).await?;
+    guest.execute_slow(Stop).await
+}
+
+/// Takes over the disks of a guest that has arrived and stays paused. Otherwise QEMU would neither
+/// lock them nor write to them before `cont`. Versions without the command do this on their own.
+async fn activate_disks(guest: &AttachedGuest) -> Result<(), HvError> {
+    match guest.execute_slow(BlockdevSetActive { active: true }).await {
+        Err(HvError::Qmp { source: QmpError::Refused { class, .. }, .. })
+            if class == "CommandNotFound" =>
+        {
+            Ok(())
+        }
+        result => result,
+    }
+}
+
 /// Finishes the disk copies and continues the migration. The target gets the last part of the
 /// memory only once it has the disks.
 async fn switch_over(attached: &AttachedGuest) -> Result<(), HvError> {
@@ -575,7 +637,15 @@ impl LiveMigration for KvmHypervisor {
         instance: InstanceUuid,
         epoch: RunEpoch,
     ) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.resume_guest(instance, epoch))
+        Box::pin(self.resume_guest(instance, epoch, false))
+    }
+
+    fn keep_paused(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.resume_guest(instance, epoch, true))
     }
 
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery> {

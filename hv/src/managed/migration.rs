@@ -312,6 +312,15 @@ impl LiveMigration for Managed {
         Box::pin(self.resume_guest(instance, epoch))
     }
 
+    fn keep_paused(
+        &self,
+        _instance: InstanceUuid,
+        _epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        let kind = self.core.driver.kind();
+        Box::pin(async move { Err(HvError::Unsupported { kind, what: "move paused guests" }) })
+    }
+
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery> {
         Box::pin(async move {
             let recovered = self.recover_migration(intent).await;

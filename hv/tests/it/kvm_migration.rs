@@ -109,6 +109,65 @@ async fn a_guest_continues_on_the_target_without_booting() {
     }
 }
 
+async fn query_state(hv: &dyn Hypervisor, spec: &GuestSpec) -> GuestState {
+    hv.query(spec.instance).await.expect("asks").expect("it is there").state
+}
+
+/// The first migration is rolled back after everything was sent, and the second one succeeds.
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn a_paused_guest_stays_paused_on_the_node_that_keeps_it() {
+    let mut pair = KvmPair::new();
+    let (spec, disks) = pair.guest();
+    let [old, new] = pair.hypervisors();
+    old.start_paused(&spec, &disks).await.expect("starts");
+    let [source, target] = [&old, &new].map(|hv| hv.capabilities().live_migration);
+    let (source, target) = source.zip(target).expect("kvm moves guests");
+
+    let mut incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = target.accept(&incoming, &disks).await.expect("accepted");
+    source.migrate(outgoing_migration(&spec, false), &endpoint).await.expect("sent");
+    new.kill(spec.instance).await.expect("killed");
+    for _ in 0..2 {
+        source.keep_paused(spec.instance, spec.epoch).await.expect("it stays");
+        assert_eq!(query_state(&*old, &spec).await, GuestState::Paused);
+    }
+
+    incoming.epoch = incoming.epoch.next();
+    let endpoint = target.accept(&incoming, &disks).await.expect("accepted");
+    source.migrate(outgoing_migration(&spec, false), &endpoint).await.expect("sent");
+    assert_eq!(query_state(&*new, &spec).await, GuestState::Arriving);
+    for _ in 0..2 {
+        target.keep_paused(spec.instance, incoming.epoch).await.expect("arrived");
+        assert_eq!(query_state(&*old, &spec).await, GuestState::Moved);
+        assert_eq!(query_state(&*new, &spec).await, GuestState::Paused);
+    }
+    old.kill(spec.instance).await.expect("killed");
+    new.start(&incoming, &disks).await.expect("resumes");
+    read_console_until(&*new, &spec, "TICK").await;
+    new.kill(spec.instance).await.expect("killed");
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn a_guest_that_has_never_executed_boots_on_the_target() {
+    let mut pair = KvmPair::new();
+    let (spec, disks) = pair.guest();
+    let [old, new] = pair.hypervisors();
+    old.start_paused(&spec, &disks).await.expect("starts");
+    let [source, target] = [&old, &new].map(|hv| hv.capabilities().live_migration);
+    let (source, target) = source.zip(target).expect("kvm moves guests");
+    let incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = target.accept(&incoming, &disks).await.expect("accepted");
+    source.migrate(outgoing_migration(&spec, false), &endpoint).await.expect("sent");
+    target.keep_paused(spec.instance, incoming.epoch).await.expect("arrived");
+    assert_eq!(query_state(&*new, &spec).await, GuestState::Paused);
+    old.kill(spec.instance).await.expect("killed");
+    new.start(&incoming, &disks).await.expect("resumes");
+    read_console_until(&*new, &spec, "UP").await;
+    new.kill(spec.instance).await.expect("killed");
+}
+
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_target_whose_display_port_is_taken_refuses_the_guest() {

@@ -1,10 +1,12 @@
-//! Tests of guests that differ from their configuration, or that have suspended themselves.
+//! Tests of guests that differ from their configuration, or that are suspended or paused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gantry_hv::fake::FakeEffect;
 use gantry_model::opcodes::{
-    ClusterSetParams, InstanceCreate, InstanceSetParams, InstanceStartup, NicRequest, RebootType,
+    ClusterSetParams, InstanceCreate, InstanceSetParams, InstanceStartup, JobStatus, NicRequest,
+    RebootType,
 };
 use gantry_model::params::BackendOverrides;
 use gantry_model::query::{Cell, Resource};
@@ -111,5 +113,44 @@ fn a_suspended_guest_is_shown_and_woken_by_a_start_or_a_migration() {
             wait_for_field(&cluster, "guest_state", json!("running")).await;
         }
         cluster.assert_invariants().await;
+    });
+}
+
+async fn with_paused_web1() -> SimCluster {
+    let cluster = with_web1().await;
+    cluster.client().run_ok(ops::shutdown("web1")).await;
+    cluster.client().run_ok(InstanceStartup { startup_paused: true, ..ops::startup("web1") }).await;
+    cluster
+}
+
+/// Asserts that the only guest is paused on `node`, and that a start lets it run.
+async fn assert_paused_on(cluster: &SimCluster, node: &str) {
+    let guests = cluster.guests().list_guests().await.expect("a store in memory");
+    let found: Vec<_> = guests.iter().map(|guest| (guest.node.as_str(), guest.executes)).collect();
+    assert_eq!(found, [(node, false)]);
+    wait_for_field(cluster, "guest_state", json!("paused")).await;
+    cluster.client().run_ok(ops::startup("web1")).await;
+    wait_for_field(cluster, "guest_state", json!("running")).await;
+}
+
+#[test]
+fn a_paused_guest_migrates_and_stays_paused() {
+    simulate(async {
+        let cluster = with_paused_web1().await;
+        cluster.client().run_ok(ops::migrate("web1")).await;
+        assert_paused_on(&cluster, "node2_example").await;
+        cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn a_paused_guest_stays_paused_on_its_node_if_the_target_fails() {
+    simulate(async {
+        let cluster = with_paused_web1().await;
+        cluster.guests().injector().fail_next(FakeEffect::Resume, 1);
+        let failed = cluster.client().submit_and_wait(ops::migrate("web1")).await;
+        assert_eq!(failed.status, JobStatus::Error);
+        assert_paused_on(&cluster, "node1_example").await;
+        assert_eq!(cluster.guests().violations().await.expect("a store in memory"), [""; 0]);
     });
 }

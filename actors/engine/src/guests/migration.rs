@@ -6,6 +6,7 @@
 use gantry_model::config::Instance;
 use gantry_model::config::disks::{DiskKind, Reach};
 use gantry_model::config::running::GuestSettings;
+use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::report::{GuestReport, GuestState, NodeInfo};
 
 use super::spec::{spec_nic, with_iso_uuids};
@@ -17,6 +18,7 @@ use crate::state::{ClusterState, is_busy};
 pub enum MigrationBlocker {
     #[error("it is not running")]
     NotRunning,
+    /// Its hypervisor cannot move paused guests, or a live move has not resumed it.
     #[error("it is paused; `gnt-instance startup` resumes it")]
     Paused,
     #[error("it is paused after a disk error; repair its storage and run `gnt-instance startup`")]
@@ -58,9 +60,11 @@ pub fn find_migration_blocker(
     report: &GuestReport,
     node: Option<&NodeInfo>,
 ) -> Option<MigrationBlocker> {
+    let moves_paused = matches!(report.hypervisor, HypervisorKind::Kvm | HypervisorKind::Fake);
     match report.state {
         // The migration wakes a suspended guest.
         GuestState::Running | GuestState::Suspended => {}
+        GuestState::Paused if moves_paused => {}
         GuestState::Paused | GuestState::Arriving => return Some(MigrationBlocker::Paused),
         GuestState::IoError => return Some(MigrationBlocker::IoError),
         GuestState::Moved | GuestState::Leaving | GuestState::Shutdown | GuestState::Crashed => {

@@ -46,6 +46,9 @@ pub struct OpenMigration {
     pub epoch: RunEpoch,
     /// The target node of the migration.
     pub target: NodeUuid,
+    /// Whether the guest was paused, so that a cleanup must not let it execute.
+    #[serde(default)]
+    pub paused: bool,
 }
 
 /// An instance as configured.

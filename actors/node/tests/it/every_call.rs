@@ -82,7 +82,14 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
             change: Hotplug::AddDisk(disk(fixture), None),
         }
         .into(),
-        InstanceResume { instance: WEB1, hypervisor, epoch: RunEpoch(1), rest_from: None }.into(),
+        InstanceResume {
+            instance: WEB1,
+            hypervisor,
+            epoch: RunEpoch(1),
+            rest_from: None,
+            paused: false,
+        }
+        .into(),
         snapshot(fixture, SnapshotAction::Take).into(),
         InstanceCopyDisks {
             instance: WEB1,

@@ -81,6 +81,7 @@ impl Plan {
             hypervisor: spec.hvparams.kind(),
             epoch: spec.epoch,
             rest_from: None,
+            paused: false,
         };
         let name = format!("resume instance {}", spec.name);
         Some(Step::new(name, StepAction::call(node.uuid, resume)))

@@ -22,11 +22,11 @@ const EXPECTED: &str = "
     shutdown    gone   gone    gone   gone     gone   gone     gone    gone  gone    gone
     soft-reboot boot   same    boot   boot     boot   boot     boot    boot  boot    boot
     hard-reboot boot   boot    boot   boot     boot   boot     boot    boot  boot    boot
-    migrate     no     live    no     no       live   no       no      no    no      no
-    or-failover over   live    over   over     live   over     over    over  over    over
+    migrate     no     live    live   no       live   no       no      no    no      no
+    or-failover over   live    live   over     live   over     over    over  over    over
     cleanup     no     same    resume resume   same   same     same    no    no      resume
     failover    over   over    over   over     over   over     over    over  over    over
-    evacuate    gone   same    no     no       same   same     same    same  same    no
+    evacuate    gone   same    same   no       same   same     same    same  same    no
     modify      gone   same    same   same     same   same     same    same  same    same
     add-nic     gone   same    same   same     same   same     same    same  same    same
     remove-disk no     same    no     no       no     no       no      no    no      no
@@ -45,7 +45,7 @@ const EXPECTED_WITH_KVM: &str = "
     export      gone   boot    boot   boot     boot   gone     gone    gone  gone    boot
     clone       gone   same    same   same     same   same     same    same  same    same
     move        over   over    over   over     over   over     over    over  over    over
-    move-live   no     live    no     no       live   no       no      no    no      no
+    move-live   no     live    live   no       live   no       no      no    no      no
     change-cd   gone   hot     hot    hot      hot    same     same    same  same    hot
     limits      gone   hot     hot    hot      hot    same     same    same  same    hot
 ";
@@ -137,7 +137,8 @@ fn outcome(mut fixture: Fixture, state: Option<GuestState>, op: OpCode) -> &'sta
     if guest.epoch == epoch && Some(guest.state) == state {
         return if is_hot { "hot" } else { "same" };
     }
-    assert_eq!(guest.state, GuestState::Running);
+    let stays_paused = is_live && state == Some(GuestState::Paused);
+    assert_eq!(guest.state, if stays_paused { GuestState::Paused } else { GuestState::Running });
     if is_live {
         "live"
     } else if has_moved {

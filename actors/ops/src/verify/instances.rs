@@ -123,7 +123,14 @@ fn check_running_guest(scope: &Scope<'_>, instance: &Instance, findings: &mut Fi
         let fix = format!("run `gnt-instance startup {name}` to wake it");
         findings.add_warning(Code::InstanceDown, name, text, fix);
     }
-    let Some(blocker) = find_observed_blocker(scope.state, observed, instance) else { return };
+    let blocker = find_observed_blocker(scope.state, observed, instance);
+    if guest.is_some_and(|guest| guest.state == GuestState::Paused)
+        && blocker != Some(MigrationBlocker::Paused)
+    {
+        let fix = format!("run `gnt-instance startup {name}` to resume it");
+        findings.add_warning(Code::InstanceDown, name, "it is paused".to_owned(), fix);
+    }
+    let Some(blocker) = blocker else { return };
     let code = match blocker {
         MigrationBlocker::Paused | MigrationBlocker::IoError => Code::InstanceDown,
         MigrationBlocker::RemovedDisk | MigrationBlocker::AddedDisk { .. } => {

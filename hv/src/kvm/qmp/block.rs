@@ -18,6 +18,7 @@ commands! {
     "blockdev-create": BlockdevCreate<'_>;
     "blockdev-del": BlockdevDel<'_>;
     "blockdev-mirror": BlockdevMirror<'_>;
+    "blockdev-set-active": BlockdevSetActive;
     "job-cancel": JobCancel<'_>;
     "job-complete": JobComplete<'_>;
     "job-dismiss": JobDismiss<'_>;
@@ -90,6 +91,12 @@ pub(crate) struct BlockSetIoThrottle<'a> {
     pub(crate) iops: u64,
     pub(crate) iops_rd: u64,
     pub(crate) iops_wr: u64,
+}
+
+/// Applies to all nodes. QEMU has it since 10.0.
+#[derive(Serialize)]
+pub(crate) struct BlockdevSetActive {
+    pub(crate) active: bool,
 }
 
 #[derive(Serialize)]

@@ -290,8 +290,11 @@ fn epoch_reserved_for_a_migration_is_not_reused() {
     log.apply_config(vec![change(None, start(1, true))]);
     let serial = first_instance(&log).serial;
     let reserve = |epoch| {
-        let open =
-            gantry_model::config::OpenMigration { epoch: RunEpoch(epoch), target: node_id(2) };
+        let open = gantry_model::config::OpenMigration {
+            epoch: RunEpoch(epoch),
+            target: node_id(2),
+            paused: false,
+        };
         change(None, InstanceChange::BeginMigration(open))
     };
     assert_eq!(assert_rejected(&mut log, reserve(1)).0, FaultCode::WrongState);

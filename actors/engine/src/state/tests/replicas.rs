@@ -28,8 +28,11 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
         prop_oneof![Just(AdminState::Up), Just(AdminState::Down), Just(AdminState::Offline)]
             .prop_map(InstanceChange::AdminState),
         epoch.clone().prop_map(|epoch| {
-            let open =
-                gantry_model::config::OpenMigration { epoch: RunEpoch(epoch), target: node_id(2) };
+            let open = gantry_model::config::OpenMigration {
+                epoch: RunEpoch(epoch),
+                target: node_id(2),
+                paused: false,
+            };
             InstanceChange::BeginMigration(open)
         }),
         (epoch, any::<bool>()).prop_map(|(epoch, remember)| InstanceChange::Start {

@@ -132,6 +132,9 @@ pub struct InstanceResume {
     /// After a switch to post-copy: the node that has the remaining memory. That node may reconnect
     /// until the next call for this guest.
     pub rest_from: Option<NodeUuid>,
+    /// The guest was paused before the migration. The node takes it over, but leaves it paused.
+    #[serde(default)]
+    pub paused: bool,
 }
 
 impl MigrationLimits {

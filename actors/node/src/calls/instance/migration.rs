@@ -187,7 +187,11 @@ impl CallHandler for InstanceResume {
                 let handle = hypervisor_handle(env, self.hypervisor, &attempted)?;
                 handle.expect_pages(self.instance, self.epoch, from);
             }
-            let resumed = migration.resume(self.instance, self.epoch).await;
+            let resumed = if self.paused {
+                migration.keep_paused(self.instance, self.epoch).await
+            } else {
+                migration.resume(self.instance, self.epoch).await
+            };
             env.resources_changed.notify_one();
             resumed.map_err(|error| guest_fault(&error, &attempted))?;
             let Some(post_copy) = self.rest_from.and(migration.post_copy()) else {
@@ -205,6 +209,10 @@ impl CallHandler for InstanceResume {
         async move {
             if self.rest_from.is_some() {
                 // The restarted daemon does not know yet which node sends the remaining memory.
+                return Recovery::NotStarted;
+            }
+            if self.paused {
+                // A paused source may still be sending, so its state proves nothing.
                 return Recovery::NotStarted;
             }
             let attempted = "check whether a guest has resumed";

@@ -11,7 +11,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::NodeName;
-use gantry_model::rpc::calls::{MigrationLimits, ReplicaChange};
+use gantry_model::rpc::calls::{InstanceResume, MigrationLimits, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use serde::{Deserialize, Serialize};
@@ -96,7 +96,7 @@ pub(super) fn check(
         if target.offline { None } else { guest::reported_guest(facts, instance, target)? };
     let is_running = |report: &&GuestReport| report.state == GuestState::Running;
     let newer = on_target.filter(|report| report.epoch > instance.run_epoch);
-    // A paused guest has already run on the target, for example until its disk was full.
+    // The target has taken a paused guest over: it may have run there, or a start may let it run.
     let moved = newer.filter(|report| is_running(report) || report.state.is_resumable());
     let current = on_source.filter(|report| report.epoch == instance.run_epoch);
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
@@ -187,7 +187,9 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
     script
         .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, other.uuid, epoch)));
     if plan.is_paused {
-        let action = StepAction::call(host.uuid, resume_call(instance, plan.epoch));
+        let paused = instance.open_migration.is_some_and(|open| open.paused);
+        let call = InstanceResume { paused, ..resume_call(instance, plan.epoch) };
+        let action = StepAction::call(host.uuid, call);
         let name = format!("resume instance {} on node {}", instance.name, host.name);
         script.add(Step::new(name, action));
     }

@@ -43,6 +43,8 @@ pub struct Migration {
     spec: GuestSpec,
     /// Whether the guest keeps running during the memory transfer.
     live: bool,
+    /// Whether the guest is paused, and stays so on the node that has it afterwards.
+    paused: bool,
     /// The size to balloon the guest down to first, because the target node has no more memory.
     shrinks_to: Option<MiB>,
     /// The epoch of a stale guest on the target node.
@@ -67,6 +69,11 @@ impl Migration {
 
     pub(super) fn is_live(&self) -> bool {
         self.live
+    }
+
+    /// Returns the call that gives the guest of this epoch the state that it had before.
+    fn resume_call(&self, epoch: RunEpoch) -> InstanceResume {
+        InstanceResume { paused: self.paused, ..resume_call(&self.instance, epoch) }
     }
 
     fn post_copy(&self) -> PostCopy<'_> {
@@ -108,7 +115,7 @@ pub(crate) fn can_run_query(
     facts.get(target.uuid, &query).is_none().then_some((target.uuid, query))
 }
 
-/// Plans the migration. The caller has checked that the guest is running and can migrate.
+/// Plans the migration. The caller has checked that the guest can migrate.
 pub(super) fn check(
     op: &InstanceMigrate,
     state: &ClusterState,
@@ -131,8 +138,10 @@ pub(super) fn check(
     })?;
     let spec = incoming_spec(state, instance, target, movable)?;
     let used = movable.report.memory;
-    let required =
-        if op.allow_runtime_changes { memory::min_memory(state, instance).min(used) } else { used };
+    let paused = movable.report.state == GuestState::Paused;
+    // Only a guest that executes can give memory back.
+    let may_shrink = op.allow_runtime_changes && !paused;
+    let required = if may_shrink { memory::min_memory(state, instance).min(used) } else { used };
     let free = guest::check_can_run(
         state,
         facts,
@@ -146,7 +155,13 @@ pub(super) fn check(
         log_lines.push(" - INFO: The guest is suspended to RAM; the migration wakes it".to_owned());
     }
     log_lines.extend(check_versions(op, facts, movable, source, target)?);
-    let mode = op.requested_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
+    let mode = if paused {
+        log_lines.push(" - INFO: The guest is paused, and stays paused".to_owned());
+        // This also rules out post-copy, which has to resume the guest.
+        MigrationMode::NonLive
+    } else {
+        op.requested_mode().unwrap_or_else(|| spec.hvparams.migration_mode())
+    };
     if let Some(reason) = movable.non_live_reason.as_ref().filter(|_| mode == MigrationMode::Live) {
         let name = &instance.name;
         let text = format!("Instance {name} cannot migrate live: {reason}; use --non-live");
@@ -169,6 +184,7 @@ pub(super) fn check(
         source: source.as_ref().clone(),
         target: target.clone(),
         live: mode == MigrationMode::Live,
+        paused,
         leftover_epoch: find_outdated_guest(facts, instance, target)?,
         spec: GuestSpec { hvparams, balloon, ..spec },
         shrinks_to,
@@ -244,7 +260,7 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.add_all(Replicas::for_node(instance, source.uuid).change_steps(&ReplicaChange::Confirm));
     script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
-    let resume_action = StepAction::call(target.uuid, resume_call(instance, spec.epoch));
+    let resume_action = StepAction::call(target.uuid, plan.resume_call(spec.epoch));
     script.add(
         split.map_or_else(|| Step::new(name, resume_action), |split| split.resume_step()).settles(),
     );
@@ -279,7 +295,7 @@ fn prepare(plan: &Migration, script: &mut StepBuilder) {
         script.add(balloon_step(instance, memory));
     }
     script.log(format!("* preparing {} to accept the instance", target.name));
-    let resume_source = StepAction::call(source.uuid, resume_call(instance, instance.run_epoch));
+    let resume_source = StepAction::call(source.uuid, plan.resume_call(instance.run_epoch));
     script.add(reserve_epoch_step(plan).undone_by(resume_source));
     let with_disks = with_disks::is_needed(instance);
     let accept = InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks };
@@ -335,6 +351,7 @@ pub(super) fn resume_call(instance: &Instance, epoch: RunEpoch) -> InstanceResum
         hypervisor: instance.hypervisor(),
         epoch,
         rest_from: None,
+        paused: false,
     }
 }
 
@@ -361,7 +378,8 @@ fn open_disks_shared(plan: &Migration, script: &mut StepBuilder) {
 /// master noticing, and a guest that is started later must not be mistaken for it. This step shares
 /// a log entry with the call that follows it.
 fn reserve_epoch_step(plan: &Migration) -> Step {
-    let open = OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid };
+    let open =
+        OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid, paused: plan.paused };
     let change = InstanceChange::BeginMigration(open);
     let action = guest::change_action(plan.instance.uuid, plan.instance.serial, change);
     Step::new("reserve an epoch for the migrated guest", action)

@@ -4,6 +4,7 @@ use gantry_model::config::MirrorRole;
 use gantry_model::ids::RunEpoch;
 use gantry_model::jobs::steps::StepResult;
 use gantry_model::opcodes::OpCode;
+use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome, MigrationInProgress};
 use gantry_model::rpc::facts::{CompatibleVersions, Fact};
 use gantry_model::rpc::report::GuestState;
@@ -210,6 +211,37 @@ fn cleanup_resumes_a_guest_that_was_paused_for_migration() {
     assert_eq!(fixture.nodes.guest_nodes[&instance.uuid], instance.primary);
     assert_eq!(fixture.nodes.guests[&instance.uuid].epoch, instance.run_epoch);
     assert!(fixture.nodes.inactive_guests.is_empty());
+}
+
+#[test]
+fn cleanup_leaves_a_paused_guest_paused_on_the_node_that_has_it() {
+    for (n_after_transfer, owner) in [(0, node_id(2)), (1, node_id(3))] {
+        let mut fixture = with_mirrored();
+        fixture.nodes.guests.values_mut().for_each(|guest| guest.state = GuestState::Paused);
+        let op = OpCode::from(migrate());
+        let plan = fixture.check(&op).expect("not refused");
+        let steps = all_steps(&op, &plan);
+        let resume = steps.iter().position(|step| step.name.starts_with("resume instance"));
+        for step in &steps[..resume.expect("the target takes it") + n_after_transfer] {
+            fixture.execute(&step.action).expect("done");
+        }
+        fixture.run(cleanup());
+        let instance = fixture.instance();
+        assert_eq!((instance.primary, fixture.nodes.guest_nodes[&instance.uuid]), (owner, owner));
+        assert_eq!(fixture.nodes.guests[&instance.uuid].state, GuestState::Paused);
+        assert!(fixture.nodes.inactive_guests.is_empty());
+    }
+}
+
+#[test]
+fn a_paused_guest_is_refused_if_its_hypervisor_cannot_move_it() {
+    let mut fixture = with_mirrored();
+    for guest in fixture.nodes.guests.values_mut() {
+        guest.state = GuestState::Paused;
+        guest.hypervisor = HypervisorKind::XenHvm;
+    }
+    let text = fixture.check_error(migrate()).1;
+    assert!(text.contains("it is paused; `gnt-instance startup` resumes it"), "{text}");
 }
 
 /// The target node may have run the guest and then lost all trace of it.

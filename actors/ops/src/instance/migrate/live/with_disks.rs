@@ -16,7 +16,7 @@ use gantry_model::rpc::calls::{CopyDestination, CopyStage};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::super::{find_migration_blocker, movable_query};
-use super::{Migration, prepare, resume_call, send_memory};
+use super::{Migration, prepare, send_memory};
 use crate::steps::guest;
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::relocation::{StepBuilder, stop_outdated_step};
@@ -89,7 +89,7 @@ pub(crate) fn steps(
     }
     script.add(assign);
     let name = format!("resume instance {} on node {}", instance.name, target.name);
-    let resume_action = StepAction::call(target.uuid, resume_call(instance, spec.epoch));
+    let resume_action = StepAction::call(target.uuid, plan.resume_call(spec.epoch));
     let has_failed =
         done.iter().any(|record| record.step.action == resume_action && record.has_failed());
     script.add(Step::new(name, resume_action.clone()).may_fail());
