@@ -33,6 +33,7 @@ use crate::contract::migration::{
     Progress,
 };
 use crate::error::{HvError, QmpError};
+use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::hotplug::with_fixed_positions;
 use crate::kvm::lifecycle::records::GuestRecord;
@@ -126,13 +127,20 @@ impl KvmHypervisor {
         let endpoint = Endpoint::Socket(dir.incoming_socket());
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        if let Some(running) = self.refresh_slot(&dir, &mut slot).await? {
+        if let Some(attached) = self.refresh_slot(&dir, &mut slot).await? {
             let requested = spec.epoch;
-            let running = running.record().spec.epoch;
+            let running = attached.record().spec.epoch;
             if requested != running {
                 return Err(HvError::OtherEpochRuns { instance, requested, running });
             }
-            return Ok(endpoint);
+            if !self.is_incoming(attached).await? {
+                return Ok(endpoint);
+            }
+            let finished = self.finish_accept(attached).await;
+            if finished.is_err() {
+                self.clean_up_failed_start(&dir, spec, &mut slot).await?;
+            }
+            return finished.map(|()| endpoint);
         }
         self.reject_stale_epoch(&dir, spec).await?;
         let record = GuestRecord { incoming: true, ..prepared.record(spec) };
@@ -150,6 +158,24 @@ impl KvmHypervisor {
             return Err(error);
         }
         Ok(endpoint)
+    }
+
+    /// Repeats the setup of an incoming guest's QEMU, because the call that launched it may have
+    /// been interrupted. Does nothing once memory arrives: only a finished call precedes that.
+    async fn finish_accept(&self, attached: &AttachedGuest) -> Result<(), HvError> {
+        let status = post_copy::query_migration_status(attached).await?;
+        if status == MigrationStatus::Active
+            || status.is_post_copy()
+            || attached.execute(QueryStatus).await?.status != RunState::Inmigrate
+        {
+            return Ok(());
+        }
+        let record = attached.record();
+        let params = kvm_params(&record.spec)?;
+        let display = self.resolve_display(&record.spec, params).await?;
+        self.configure_qemu(attached, params, &display).await?;
+        set_capabilities(attached, &[]).await?;
+        self.enable_post_copy(attached).await
     }
 
     /// Whether the guest is the target of a migration and has not been resumed yet.
@@ -493,11 +519,12 @@ impl KvmHypervisor {
         let requested = accept.spec.epoch;
         if let Some(attached) = local_guest {
             let running = attached.record().spec.epoch;
-            return Ok(if running == requested {
-                done()
-            } else {
-                outcome_for_other_epoch(requested, running)
-            });
+            if running != requested {
+                return Ok(outcome_for_other_epoch(requested, running));
+            }
+            // If this fails, the repeated call tries again, and then removes the guest.
+            let is_ready = self.finish_accept(attached).await.is_ok();
+            return Ok(if is_ready { done() } else { Recovery::NotStarted });
         }
         Ok(match self.in_run_dir(&dir, RunDir::read_exit).await? {
             Some(ended) if ended.epoch > requested => {

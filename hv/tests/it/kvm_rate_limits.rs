@@ -1,11 +1,13 @@
 //! Tests that real QEMU has a guest's disk limits. The lab measures their effect.
 
-use gantry_hv::NewDevice;
 use gantry_hv::conformance::Fixture;
 use gantry_hv::kvm::{QmpClient, RunDir};
+use gantry_hv::{MigrationIntent, NewDevice};
 use gantry_model::config::{GuestSpec, RateLimits, Volume};
-use gantry_model::ids::DiskUuid;
+use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::params::DiskType;
+use gantry_model::rpc::calls::{CallOutcome, InstanceAccept, Recovery};
+use serde_json::json;
 use uuid::Uuid;
 
 use crate::kvm_fixture::KvmFixture;
@@ -88,4 +90,43 @@ async fn the_target_of_a_migration_has_the_limits_before_the_guest_arrives() {
     target.accept(&spec, &disks).await.expect("accepted");
     drop(hv);
     assert_eq!(query_limits(&mut fixture, &spec).await, [IN_QEMU]);
+}
+
+/// Restarts the daemon, and leaves QEMU as if the daemon had died before it set the limits.
+async fn lose_limits(fixture: &mut KvmFixture, spec: &GuestSpec) {
+    fixture.crash();
+    let socket = RunDir::new(fixture.base(), spec.instance).qmp_socket();
+    let (monitor, _) = QmpClient::connect(&socket, TEST_TIMEOUT).await.expect("connects");
+    let drives = monitor.execute_raw("query-block", None, TEST_TIMEOUT).await.expect("answers");
+    let none = json!({
+        "id": drives[0]["qdev"],
+        "bps": 0, "bps_rd": 0, "bps_wr": 0, "iops": 0, "iops_rd": 0, "iops_wr": 0,
+    });
+    monitor.execute_raw("block_set_io_throttle", Some(none), TEST_TIMEOUT).await.expect("set");
+    drop(monitor);
+    fixture.restart();
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn an_interrupted_accept_sets_the_limits_when_it_is_recovered_or_repeated() {
+    let mut fixture = KvmFixture::new();
+    let (spec, disks) = fixture.guest();
+    let spec = GuestSpec { limits: LIMITS, ..spec };
+    let accept =
+        InstanceAccept { spec: spec.clone(), from: NodeUuid(Uuid::nil()), with_disks: false };
+    // The first round launches QEMU.
+    for recovers in [false, true, false] {
+        let hv = fixture.hypervisor();
+        let target = hv.capabilities().live_migration.expect("kvm moves guests");
+        if recovers {
+            let recovery = target.recover(MigrationIntent::Accept(&accept)).await;
+            assert_eq!(recovery, Recovery::Done(CallOutcome::default()));
+        } else {
+            target.accept(&spec, &disks).await.expect("accepted");
+        }
+        drop(hv);
+        assert_eq!(query_limits(&mut fixture, &spec).await, [IN_QEMU]);
+        lose_limits(&mut fixture, &spec).await;
+    }
 }

@@ -240,17 +240,27 @@ impl KvmHypervisor {
             None
         };
         let attached = self.attach(dir, record.clone(), process, Some(monitor), serial, false);
-        if *display != Display::None {
-            self.set_password(&attached, params).await?;
-        }
+        self.configure_qemu(&attached, params, display).await?;
         // An incoming guest receives its balloon state with the migration.
         if let Some(memory) = spec.balloon.filter(|_| !record.incoming) {
             super::memory::send_balloon_target(&attached, memory).await?;
         }
-        super::rate_limits::limit_new_disks(&attached).await?;
-        self.pin_cpus(&attached, params).await?;
         self.finish_start_requests(&attached).await?;
         Ok(attached)
+    }
+
+    /// Sets what the command line cannot express. It is safe to repeat.
+    pub(crate) async fn configure_qemu(
+        &self,
+        attached: &AttachedGuest,
+        params: &KvmParams,
+        display: &Display,
+    ) -> Result<(), HvError> {
+        if *display != Display::None {
+            self.set_password(attached, params).await?;
+        }
+        super::rate_limits::limit_new_disks(attached).await?;
+        self.pin_cpus(attached, params).await
     }
 
     /// Lets the guest execute, unless `paused` is set.
