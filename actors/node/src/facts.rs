@@ -209,7 +209,6 @@ async fn query_movable(
     if let Some(guest) = &mut found {
         // The answer may be stored in the log, and private parameters are in plain text here.
         guest.spec.metadata = None;
-        crate::firewall::fill_current_settings(env, kind, &mut guest.spec.nics).await?;
     }
     Ok(Fact::Movable(found.map(Box::new)))
 }

@@ -372,6 +372,7 @@ impl ClusterState {
             self.check_instance_nodes(*primary, *secondary)?;
         }
         self.update_indexes(uuid, change)?;
+        let removed_nics = self.find_removed_nics(uuid, change);
         let Some(instance) = self.instances.get_mut(&uuid) else {
             return refuse(FaultCode::UnknownEntity, format!("instance {uuid} does not exist"));
         };
@@ -384,6 +385,9 @@ impl ClusterState {
             return Err(Fault::new(FaultCode::WrongState, text).into_retryable());
         }
         let instance = Arc::make_mut(instance);
+        for nic in removed_nics {
+            instance.grants.record_removed_nic(nic);
+        }
         let is_offline = |node: &NodeUuid| self.nodes.get(node).is_some_and(|node| node.offline);
         match change {
             // This changes nothing that users see, so the serial number and mtime stay the same.

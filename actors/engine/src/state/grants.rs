@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::Nic;
 use gantry_model::config::running::Grants;
+use gantry_model::deltas::InstanceChange;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::NodeCall;
 
@@ -26,6 +28,21 @@ impl ClusterState {
             }
             _ => {}
         }
+    }
+
+    /// Returns the NICs that `change` takes from an instance, with their rules filled in.
+    pub(super) fn find_removed_nics(
+        &self,
+        uuid: InstanceUuid,
+        change: &InstanceChange,
+    ) -> Vec<Nic> {
+        let InstanceChange::Hardware(hardware) = change else { return Vec::new() };
+        let Some(instance) = self.instances.get(&uuid) else { return Vec::new() };
+        let is_removed = |nic: &&Nic| hardware.nics.iter().all(|kept| kept.uuid != nic.uuid);
+        // A NIC whose rules are unknown is left out, so its guest cannot migrate without them.
+        let with_rules =
+            |nic: &Nic| Some(Nic { firewall: self.firewall_of(nic).ok()?, ..nic.clone() });
+        instance.nics.iter().filter(is_removed).filter_map(with_rules).collect()
     }
 
     /// This changes nothing that users see, so the serial number and mtime stay the same.

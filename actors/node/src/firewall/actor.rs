@@ -20,7 +20,7 @@ type Reply = oneshot::Sender<Result<(), Fault>>;
 /// Handles one request at a time, and checks the tables in between.
 pub(crate) struct FirewallActor {
     env: Arc<NodeEnv>,
-    pub(super) tables: Tables,
+    tables: Tables,
     /// Dropping it cancels the next check.
     timer: Option<TimerHandle>,
     /// Why the last check failed, until a request succeeds. A lasting failure is logged once.

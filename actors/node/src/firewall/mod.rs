@@ -13,7 +13,7 @@ use gantry_hv::kvm::NETWORK_SCRIPTS;
 use gantry_model::config::Nic;
 use gantry_model::config::firewall::Unenforceable;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, NicUuid};
+use gantry_model::ids::InstanceUuid;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::NodeFirewall;
 use gantry_model::verify::{Code, Problem};
@@ -97,27 +97,6 @@ pub(crate) async fn update(env: &NodeEnv, call: &NodeFirewall) -> Result<Vec<Str
     }
     env.firewall.request(Request::Update(call.clone())).await?;
     Ok(Vec::new())
-}
-
-/// Gives the NICs of a running guest the settings that are in force. The hypervisor only knows
-/// those that they were plugged in with, and the master forgets a NIC that is removed without
-/// hotplug.
-pub(crate) async fn fill_current_settings(
-    env: &NodeEnv,
-    kind: HypervisorKind,
-    nics: &mut [Nic],
-) -> Result<(), Fault> {
-    if kind != HypervisorKind::Kvm || nics.is_empty() {
-        return Ok(());
-    }
-    let ids: Vec<NicUuid> = nics.iter().map(|nic| nic.uuid).collect();
-    let settings = env.firewall.ask(move |actor, _ctx| actor.tables.settings_of(&ids)).await;
-    let settings =
-        settings.map_err(|error| error.to_fault("read the guest's firewall settings"))?;
-    for nic in nics {
-        settings.apply_to(nic);
-    }
-    Ok(())
 }
 
 /// Removes the rules of a guest that has been stopped, without waiting for that.

@@ -82,15 +82,6 @@ impl Tables {
         }
     }
 
-    /// The settings that are in force for those of `nics` that are recorded.
-    pub(super) fn settings_of(&self, nics: &[NicUuid]) -> NodeFirewall {
-        let mut settings = NodeFirewall::default();
-        for entry in self.entries.iter().flatten().filter(|entry| nics.contains(&entry.nic.uuid)) {
-            settings.push(entry.nic.uuid, entry.nic.firewall.clone());
-        }
-        settings
-    }
-
     /// Applies a request. After a failure, the old rules are in place, or the next check restores
     /// them.
     pub(super) async fn handle(&mut self, env: &NodeEnv, request: Request) -> Result<(), Fault> {

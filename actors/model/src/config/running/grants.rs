@@ -9,13 +9,17 @@ use uuid::Uuid;
 use super::rules::{DISPLAY_PARAMS, has_display, may_differ};
 use super::settings::{Values, shorten};
 use crate::config::{GuestSpec, Nic};
-use crate::ids::{NetworkUuid, RunEpoch};
+use crate::ids::{NetworkUuid, NicUuid, RunEpoch};
 use crate::params::{CDROM_PARAMS, HvParams};
 use crate::rpc::calls::Hotplug;
 
 /// The most digests of one instance; the oldest are dropped. With fewer, a guest with many NICs
 /// could not migrate as it runs; with more, hotplug could make an instance large.
 const DIGESTS_MAX: usize = 128;
+
+/// The most removed NICs of one instance; the oldest are dropped. With fewer, hotplug could soon
+/// displace a NIC that the guest still has; with more, their rules could make an instance large.
+const REMOVED_NICS_MAX: usize = 16;
 
 /// Digests of the files, devices, displays and NICs that a guest was given since it booted. The
 /// source of a migration may ask the target for these, even if they are not configured.
@@ -26,6 +30,10 @@ pub struct Grants {
     epoch: Option<RunEpoch>,
     /// The first 128 bits of each hash, oldest first.
     digests: Vec<Uuid>,
+    /// The NICs that the instance has lost since the guest booted, oldest first. Each has its last
+    /// firewall settings, with the rules filled in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed_nics: Vec<Nic>,
 }
 
 impl Grants {
@@ -39,6 +47,7 @@ impl Grants {
     pub fn record_start(&mut self, spec: &GuestSpec) {
         if self.epoch < Some(spec.epoch) {
             self.digests.clear();
+            self.removed_nics.clear();
         }
         self.record_spec(spec);
     }
@@ -87,6 +96,23 @@ impl Grants {
         }
     }
 
+    /// Remembers a NIC that is no longer configured, because the guest may still have it. Its rules
+    /// must be filled in. Does nothing if no guest was ever started.
+    pub fn record_removed_nic(&mut self, nic: Nic) {
+        if self.is_empty() {
+            return;
+        }
+        self.removed_nics.retain(|removed| removed.uuid != nic.uuid);
+        if self.removed_nics.len() >= REMOVED_NICS_MAX {
+            self.removed_nics.remove(0);
+        }
+        self.removed_nics.push(nic);
+    }
+
+    pub(super) fn removed_nic(&self, uuid: NicUuid) -> Option<&Nic> {
+        self.removed_nics.iter().find(|nic| nic.uuid == uuid)
+    }
+
     pub(super) fn has_parameter(&self, name: &str, shortened: &str) -> bool {
         self.digests.contains(&parameter_digest(name, shortened))
     }
@@ -96,13 +122,19 @@ impl Grants {
         self.digests.contains(&display_digest(params))
     }
 
-    pub(super) fn has_nic(&self, uuid: Uuid, values: &Values) -> bool {
-        self.digests.contains(&nic_digest(uuid, values))
-    }
-
-    /// Like [`Self::has_nic`], but also with its name and firewall.
-    pub(super) fn has_whole_nic(&self, nic: &Nic) -> bool {
-        self.digests.contains(&whole_nic_digest(nic))
+    /// Whether a guest may keep a NIC that has these values on another node. `configured` is that
+    /// NIC in a spec; without it, the firewall settings must be known from its removal.
+    pub(super) fn allows_nic(
+        &self,
+        uuid: NicUuid,
+        values: &Values,
+        configured: Option<&Nic>,
+    ) -> bool {
+        let is_granted = self.digests.contains(&nic_digest(uuid.0, values));
+        match configured {
+            Some(nic) => is_granted || values.differs_only_in_link(&Values::from_nic(nic)),
+            None => is_granted && self.removed_nic(uuid).is_some(),
+        }
     }
 
     pub(super) fn has_network(&self, uuid: NetworkUuid, values: &BTreeMap<String, String>) -> bool {
@@ -111,7 +143,6 @@ impl Grants {
 
     fn add_nic(&mut self, nic: &Nic) {
         self.add(nic_digest(nic.uuid.0, &Values::from_nic(nic)));
-        self.add(whole_nic_digest(nic));
     }
 
     fn add(&mut self, digest: Uuid) {
@@ -137,10 +168,6 @@ fn display_digest(params: &HvParams) -> Uuid {
 
 fn nic_digest(uuid: Uuid, values: &Values) -> Uuid {
     hash(&json!(["nic", uuid, values]))
-}
-
-fn whole_nic_digest(nic: &Nic) -> Uuid {
-    hash(&json!(["whole nic", nic]))
 }
 
 fn network_digest(network: NetworkUuid, variables: &BTreeMap<String, String>) -> Uuid {

@@ -167,13 +167,13 @@ impl GuestSpec {
         }
         for nic in &mut spec.nics {
             let other = configured.nics.iter().find(|other| other.uuid == nic.uuid);
-            if !is_allowed_nic(nic, other, grants) {
+            if !grants.allows_nic(nic.uuid, &Values::from_nic(nic), other) {
                 return None;
             }
             if let Some(other) = other {
                 take_link(nic, other);
-                nic.take_current(other);
             }
+            nic.take_current(other.or(grants.removed_nic(nic.uuid))?);
         }
         // A NIC may still be in a network that the instance has left.
         for network in spec.nics.iter().filter_map(|nic| nic.network) {
@@ -244,14 +244,6 @@ fn take_host_params(running: &mut HvParams, configured: &HvParams) {
         let is_known = running.put(name, value);
         debug_assert!(is_known, "both have the same hypervisor");
     }
-}
-
-fn is_allowed_nic(running: &Nic, configured: Option<&Nic>, grants: &Grants) -> bool {
-    // The firewall of a removed NIC is not configured any more, so it must have been granted too.
-    let Some(configured) = configured else { return grants.has_whole_nic(running) };
-    let values = Values::from_nic(running);
-    values.differs_only_in_link(&Values::from_nic(configured))
-        || grants.has_nic(running.uuid.0, &values)
 }
 
 /// Connects the NIC as the target node's group does, unless that link is meant for a network or an

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::Grants;
 use super::rules::{FieldRules, may_differ, parameter_waits_for_restart};
 use crate::config::{GuestSpec, Nic, Volume};
-use crate::ids::DiskUuid;
+use crate::ids::{DiskUuid, NicUuid};
 use crate::params::{HvParams, HypervisorKind};
 
 /// The longest value that is kept in full; a longer one becomes its checksum. A lower limit would
@@ -118,10 +118,8 @@ impl GuestSettings {
     #[must_use]
     pub fn has_unconfigured_nic(&self, configured: &[Nic], grants: &Grants) -> bool {
         self.nics.iter().any(|(uuid, running)| {
-            let is_same = |nic: &Nic| {
-                nic.uuid.0 == *uuid && running.differs_only_in_link(&Values::from_nic(nic))
-            };
-            !configured.iter().any(is_same) && !grants.has_nic(*uuid, running)
+            let uuid = NicUuid(*uuid);
+            !grants.allows_nic(uuid, running, configured.iter().find(|nic| nic.uuid == uuid))
         })
     }
 

@@ -202,7 +202,10 @@ fn the_target_gets_no_nic_network_or_route_that_is_not_configured() {
             GuestSettings::new(&running).has_unconfigured_nic(&configured.nics, &Grants::default())
         );
         assert_eq!(running.for_migration(&configured, &granted(&configured)), None);
-        let grants = granted(&running);
+        let mut grants = granted(&running);
+        if configured.nics.is_empty() {
+            grants.record_removed_nic(running.nics[0].clone());
+        }
         assert!(!GuestSettings::new(&running).has_unconfigured_nic(&configured.nics, &grants));
         assert_eq!(running.for_migration(&configured, &grants), Some(running));
     }
@@ -247,6 +250,10 @@ fn the_source_cannot_drop_a_password_or_the_firewall_of_a_removed_nic() {
     let filtered = changed(|spec| spec.nics[0].firewall.antispoof = Some(AntiSpoof::Ip));
     let without_nic = changed(|spec| spec.nics.clear());
     assert_eq!(spec().for_migration(&without_nic, &granted(&filtered)), None);
+    assert!(GuestSettings::new(&spec()).has_unconfigured_nic(&[], &granted(&filtered)));
+    let mut grants = granted(&spec());
+    grants.record_removed_nic(filtered.nics[0].clone());
+    assert_eq!(spec().for_migration(&without_nic, &grants), Some(filtered));
 }
 
 #[test]

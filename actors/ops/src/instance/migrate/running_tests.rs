@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::fixture::{Fixture, all_steps};
 use crate::samples::disks::{move_live, with_kvm};
+use crate::samples::firewall::with_rule_sets;
 use crate::samples::model::{modify, op, with_movable};
 use crate::samples::{migrate, with_mirrored};
 
@@ -95,6 +96,19 @@ fn a_guest_migrates_with_the_cd_of_its_start_and_with_no_other() {
     fixture.running_spec = Some(with_cd(&spec, "/etc/shadow"));
     let text = fixture.check_error(move_live()).1;
     assert!(text.contains("a cdrom_image_path that is not configured"), "{text}");
+}
+
+#[test]
+fn a_removed_nic_migrates_with_its_last_rules_even_if_their_set_is_gone() {
+    let mut fixture = with_rule_sets();
+    fixture.keep_running_spec();
+    let spec = fixture.running_spec.clone().expect("it was kept");
+    fixture.state.record_grants(&NodeCall::from(InstanceStart { spec, paused: false }));
+    let fixture = reconfigured(fixture, json!({ "nics": [[0, { "firewall": "web" }]] }));
+    let last = fixture.state.firewall_of(&fixture.instance().nics[0]).expect("it has rules");
+    let mut fixture = reconfigured(fixture, json!({ "nics": [["remove", 0, {}]] }));
+    fixture.run(op("FIREWALL_REMOVE", json!({ "name": "web" })));
+    assert_eq!(accepted_spec(&fixture, &OpCode::from(migrate())).nics[0].firewall, last);
 }
 
 #[test]
