@@ -1,6 +1,6 @@
 //! Builds the spec of a guest from the configuration.
 
-use gantry_model::config::images::{IMAGE_OS, image_name_of};
+use gantry_model::config::images::image_name_of;
 use gantry_model::config::{Cluster, Defaults, GuestSpec, Instance, Nic};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
@@ -73,7 +73,7 @@ pub(super) fn with_iso_uuids(cluster: &Cluster, mut hvparams: HvParams) -> HvPar
             let name = image_name_of(value);
             let image = cluster.images.iter().find(|image| Some(image.name.as_str()) == name);
             if let Some(image) = image {
-                *value = format!("{IMAGE_OS}{}@{}", image.name, image.uuid);
+                *value = image.medium();
             }
         }
     }

@@ -29,6 +29,7 @@ impl ClusterState {
             changed.refresh_links_after(delta);
         }
         for delta in deltas {
+            changed.check_inserted_isos(self, delta)?;
             changed.track_replicas(self, delta, at);
         }
         *self = changed;

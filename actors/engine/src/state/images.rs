@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use gantry_model::config::images::{IMAGES_MAX, Image, ImageChange, ImageKind};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::names::ImageName;
 use gantry_model::params::HvParams;
 
@@ -32,10 +33,10 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Checks that no instance has this image in a CD drive.
+    /// Checks that this image is not configured for a CD drive.
     ///
     /// # Errors
-    /// `WrongState`, with the name of the first such instance.
+    /// `WrongState`, with the name of the first instance that has it, or if it is a default.
     pub fn check_image_unused(&self, image: &Image) -> Result<(), Fault> {
         let Some(cluster) = self.cluster.as_ref().filter(|_| image.kind == ImageKind::Iso) else {
             return Ok(());
@@ -52,7 +53,47 @@ impl ClusterState {
                 return Err(Fault::new(FaultCode::WrongState, text));
             }
         }
+        if cluster.hvparams.kvm.stored_isos().any(|name| name == image.name.as_str()) {
+            let text = format!(
+                "image {} is the default for a CD drive; change that with `gnt-cluster modify -H`",
+                image.name
+            );
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
         Ok(())
+    }
+
+    /// Checks that the ISOs exist that `delta` has put into drives. Images have no locks, so one
+    /// may have been removed since the job's check.
+    pub(super) fn check_inserted_isos(
+        &self,
+        before: &Self,
+        delta: &ConfigDelta,
+    ) -> Result<(), Fault> {
+        let uuid = match delta {
+            ConfigDelta::InstanceAdd(instance) => instance.uuid,
+            ConfigDelta::InstanceChange {
+                instance, change: InstanceChange::Hardware(_), ..
+            } => *instance,
+            _ => return Ok(()),
+        };
+        for name in self.configured_isos(uuid) {
+            let exists = self.images().iter().any(|image| image.name.as_str() == name);
+            if !exists && !before.configured_isos(uuid).contains(&name) {
+                let text = format!("image {name} was removed meanwhile");
+                return Err(Fault::new(FaultCode::WrongState, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of the stored ISOs that are configured for the drives of an instance.
+    fn configured_isos(&self, instance: InstanceUuid) -> Vec<String> {
+        let (Some(cluster), Some(instance)) = (&self.cluster, self.instances.get(&instance)) else {
+            return Vec::new();
+        };
+        let HvParams::Kvm(params) = cluster.hvparams_of(instance) else { return Vec::new() };
+        params.stored_isos().map(str::to_owned).collect()
     }
 
     pub(super) fn change_images(&mut self, change: &ImageChange) -> Result<(), Fault> {

@@ -51,6 +51,12 @@ impl Image {
     pub fn os_name(&self) -> Option<String> {
         (self.kind != ImageKind::Iso).then(|| format!("{IMAGE_OS}{}", self.name))
     }
+
+    /// The value of a CD drive that has this image, in a guest's spec.
+    #[must_use]
+    pub fn medium(&self) -> String {
+        format!("{IMAGE_OS}{}@{}", self.name, self.uuid)
+    }
 }
 
 /// What an image is used for.

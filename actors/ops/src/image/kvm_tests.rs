@@ -135,6 +135,61 @@ fn an_iso_cannot_be_removed_until_it_is_ejected() {
     assert!(fixture.state.images().is_empty());
 }
 
+fn remove_iso() -> OpCode {
+    op("IMAGE_REMOVE", json!({ "image_name": "netinst" }))
+}
+
+/// Ejects the first CD of `web1` in the configuration only.
+fn eject_without_hotplug(fixture: &mut Fixture) {
+    fixture.keep_running_spec();
+    fixture.run(modify(json!({ "hvparams": { "cdrom_image_path": "empty" }, "hotplug": false })));
+}
+
+#[test]
+fn an_iso_cannot_be_removed_while_a_guest_still_has_it() {
+    let mut fixture = with_iso();
+    fixture.run(with_hvparams(json!({ "cdrom_image_path": "image:netinst" })));
+    eject_without_hotplug(&mut fixture);
+    let text = fixture.check_error(remove_iso()).1;
+    assert!(text.contains("still in a CD drive of running instance web1"), "{text}");
+    fixture.run(op("INSTANCE_SHUTDOWN", json!({ "instance_name": "web1" })));
+    fixture.run(remove_iso());
+}
+
+#[test]
+fn an_iso_cannot_be_removed_while_the_node_of_a_guest_is_silent() {
+    let mut fixture = with_iso();
+    fixture.run(create());
+    fixture.unreachable.insert(node_id(2));
+    let text = fixture.check_error(remove_iso()).1;
+    assert!(text.contains("cannot tell whether instance web1"), "{text}");
+    fixture.change_node(2, |node| node.offline = true);
+    fixture.run(remove_iso());
+}
+
+#[test]
+fn the_default_iso_cannot_be_removed() {
+    let mut fixture = with_iso();
+    fixture
+        .change_cluster(|cluster| cluster.hvparams.kvm.cdrom_image_path = "image:netinst".into());
+    assert!(fixture.check_error(remove_iso()).1.contains("is the default for a CD drive"));
+}
+
+#[test]
+fn an_iso_that_is_removed_after_the_check_is_not_inserted() {
+    let hvparams = json!({ "cdrom_image_path": "image:netinst" });
+    let mut with_instance = with_iso();
+    with_instance.run(InstanceCreate { start: false, ..create() });
+    let insert = modify(json!({ "hvparams": hvparams }));
+    let add = OpCode::from(InstanceCreate { start: false, ..with_hvparams(hvparams) });
+    for (mut fixture, op) in [(with_instance, insert), (with_iso(), add)] {
+        let steps = all_steps(&op, &fixture.check(&op).expect("the ISO exists"));
+        fixture.run(remove_iso());
+        let fault = steps.iter().find_map(|step| fixture.execute(&step.action).err());
+        assert_eq!(fault.expect("refused").message, "image netinst was removed meanwhile");
+    }
+}
+
 #[test]
 fn a_running_guest_gets_a_cd_without_a_restart() {
     let mut fixture = with_iso();

@@ -13,7 +13,7 @@ use super::Grants;
 use super::rules::{FieldRules, may_differ, parameter_waits_for_restart};
 use crate::config::{GuestSpec, Nic, Volume};
 use crate::ids::{DiskUuid, NicUuid};
-use crate::params::{HvParams, HypervisorKind};
+use crate::params::{CDROM_PARAMS, HvParams, HypervisorKind};
 
 /// The longest value that is kept in full; a longer one becomes its checksum. A lower limit would
 /// hide ordinary paths; a higher one would cost the master memory for every guest.
@@ -91,6 +91,16 @@ impl GuestSettings {
     #[must_use]
     pub fn sets_parameter(&self, name: &str) -> bool {
         self.guest.to_map().contains_key(format!("hv/{name}").as_str())
+    }
+
+    /// Whether the guest has this medium, as a spec names it, in one of its CD drives.
+    #[must_use]
+    pub fn has_cd(&self, medium: &str) -> bool {
+        let values = self.guest.to_map();
+        let medium = shorten(medium);
+        CDROM_PARAMS
+            .iter()
+            .any(|name| values.get(format!("hv/{name}").as_str()) == Some(&medium.as_str()))
     }
 
     /// Returns a hypervisor parameter with which the guest uses a file, device or address of its
