@@ -12,7 +12,7 @@ use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::messages::PlanJob;
 use gantry_model::opcodes::{NewJob, OpCode};
-use gantry_model::params::HvOverrides;
+use gantry_model::params::{HvOverrides, HvParams};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_ops::projection;
 use gantry_runtime::{Context, Handler, Reply};
@@ -248,7 +248,10 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
                     None => no_overrides.apply_to(&cluster.hvparams),
                 }
             });
-            (stored.as_ref() != Some(&spec.hvparams)).then_some("new hypervisor parameters")
+            // Every node may have every stored ISO, and most queries leave them out.
+            let stored = stored.map(HvParams::without_stored_isos);
+            let asked = spec.hvparams.clone().without_stored_isos();
+            (stored != Some(asked)).then_some("new hypervisor parameters")
         }
         FactQuery::FreeSpace { .. } => Some("a pool for disks"),
         FactQuery::Host { .. } => Some("a name check"),

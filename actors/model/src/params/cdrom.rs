@@ -1,5 +1,6 @@
 //! The CD drives of a KVM guest, and what is in them.
 
+use super::HvParams;
 use super::kvm::KvmParams;
 use crate::config::images::image_name_of;
 
@@ -32,6 +33,24 @@ impl<'a> CdMedium<'a> {
             EMPTY_DRIVE => Self::Empty,
             _ => image_name_of(value).map_or(Self::Location(value), Self::Stored),
         }
+    }
+}
+
+impl HvParams {
+    /// Returns the parameters with empty drives instead of stored ISOs.
+    #[must_use]
+    pub fn without_stored_isos(mut self) -> Self {
+        if let Self::Kvm(params) = &mut self {
+            if image_name_of(&params.cdrom_image_path).is_some() {
+                params.cdrom_boot_once = false;
+            }
+            for medium in params.cdroms_mut() {
+                if image_name_of(medium).is_some() {
+                    EMPTY_DRIVE.clone_into(medium);
+                }
+            }
+        }
+        self
     }
 }
 

@@ -3,14 +3,17 @@
 use gantry_model::config::Instance;
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::{InstanceCreate, OpCode};
-use gantry_model::params::{Firmware, GuestProfile, HvParams, HypervisorKind, KvmParams};
+use gantry_model::params::{
+    BootDevice, Firmware, GuestProfile, HvParams, HypervisorKind, KvmParams, ParamRef,
+};
 use gantry_model::rpc::calls::NodeCall;
+use gantry_model::rpc::facts::FactQuery;
 use serde_json::{Value, json};
 
 use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::images::with_image;
 use crate::samples::model::{modify, op};
-use crate::samples::{create, create_mirrored, failover, without_nodes};
+use crate::samples::{create, create_mirrored, failover, migrate, without_nodes};
 
 fn kvm_cluster() -> Fixture {
     let mut fixture = Fixture::new();
@@ -102,14 +105,97 @@ fn only_a_failover_from_a_dead_node_goes_without_a_missing_iso() {
     assert_eq!(started_params(&fixture, &op).cdrom_image_path, "empty");
 }
 
-#[test]
-fn an_evacuation_to_a_node_that_lacks_an_iso_is_refused() {
-    let mut fixture = with_iso_missing_on(&[3]);
+/// Returns a cluster in which `web1` runs with the ISO on node 2, and these nodes lack it.
+fn with_cd_missing_on(numbers: &[u8], instance: InstanceCreate) -> Fixture {
+    let mut fixture = with_iso();
     let hvparams = with_hvparams(json!({ "cdrom_image_path": "image:netinst" })).hvparams;
-    fixture.run(InstanceCreate { hvparams, ..create_mirrored() });
+    fixture.run(InstanceCreate { hvparams, ..instance });
+    fixture.seed += 1;
+    fixture.change_cluster(|cluster| {
+        for number in numbers {
+            cluster.images[0].nodes.remove(&node_id(*number));
+        }
+    });
+    fixture
+}
+
+/// Asserts that the opcode gives the node a copy of the ISO before it touches the guest, and that
+/// it does not ask the node about the ISO that is still missing.
+fn assert_fetches(mut fixture: Fixture, op: OpCode, number: u8) {
+    for (_, query, _) in fixture.collect_facts(&op).expect("valid").answers {
+        if let FactQuery::CanRun(spec) = query {
+            assert_eq!(spec.hvparams.get("cdrom_image_path"), Some(ParamRef::Text("empty")));
+        }
+    }
+    let names = fixture.step_names(op.clone());
+    let verbs = ["stop instance", "start instance", "accept instance", "change the CD"];
+    let first_use = names.iter().position(|name| verbs.iter().any(|verb| name.starts_with(verb)));
+    let earlier = &names[..first_use.expect("it touches the guest")];
+    assert!(earlier.contains(&"get image netinst".to_owned()), "{names:?}");
+    fixture.run(op);
+    assert!(fixture.state.images()[0].nodes.contains(&node_id(number)));
+}
+
+#[test]
+fn a_failover_and_a_migration_fetch_the_iso_first() {
+    for op in [OpCode::from(failover()), OpCode::from(migrate())] {
+        assert_fetches(with_cd_missing_on(&[3], create_mirrored()), op, 3);
+    }
+}
+
+#[test]
+fn a_move_fetches_the_iso_first() {
+    for live in [false, true] {
+        let fields = json!({ "instance_name": "web1", "target_node": "node3", "live": live });
+        assert_fetches(with_cd_missing_on(&[3], create()), op("INSTANCE_MOVE", fields), 3);
+    }
+}
+
+#[test]
+fn a_start_and_an_insertion_fetch_the_iso_first() {
+    let web1 = json!({ "instance_name": "web1" });
+    let stopped = with_cd_missing_on(&[2], InstanceCreate { start: false, ..create() });
+    assert_fetches(stopped, op("INSTANCE_STARTUP", web1), 2);
+    let reboot = op("INSTANCE_REBOOT", json!({ "instance_name": "web1", "reboot_type": "hard" }));
+    assert_fetches(with_cd_missing_on(&[2], create()), reboot, 2);
+    let hvparams = json!({ "cdrom_image_path": "image:netinst" });
+    assert_fetches(with_iso_missing_on(&[2]), with_hvparams(hvparams.clone()).into(), 2);
+    let mut running = with_iso_missing_on(&[2]);
+    running.run(with_hvparams(json!({ "cdrom_image_path": "empty" })));
+    assert_fetches(running, modify(json!({ "hvparams": hvparams, "hotplug": true })), 2);
+}
+
+#[test]
+fn a_migration_fetches_the_iso_that_only_the_running_guest_has() {
+    let mut fixture = with_cd_missing_on(&[3], create_mirrored());
+    eject_without_hotplug(&mut fixture);
+    assert_fetches(fixture, migrate().into(), 3);
+}
+
+#[test]
+fn a_guest_starts_without_an_iso_that_no_node_has() {
+    let fixture = with_cd_missing_on(&[1, 2, 3], create_mirrored());
+    assert_eq!(started_params(&fixture, &failover().into()).cdrom_image_path, "empty");
+}
+
+#[test]
+fn an_evacuation_needs_only_an_iso_to_boot_from_and_on_any_online_node() {
     let evacuate = op("NODE_EVACUATE", json!({ "node_name": "node2", "mode": "primary-only" }));
-    let text = fixture.check_error(evacuate).1;
-    assert!(text.contains("run `gnt-image copy netinst`"), "{text}");
+    let mut fixture = with_cd_missing_on(&[3], create_mirrored());
+    fixture.check(&evacuate).expect("the migration fetches the ISO");
+
+    fixture.change_cluster(|cluster| cluster.hvparams.kvm.boot_order = BootDevice::Cdrom);
+    fixture.nodes.lose_power(node_id(2));
+    fixture.unreachable.insert(node_id(2));
+    fixture.change_node(2, |node| node.offline = true);
+    fixture.check(&evacuate).expect("node 1 has the ISO");
+    assert!(started_params(&fixture, &failover().into()).cdrom_image_path.contains("netinst"));
+
+    fixture.change_cluster(|cluster| cluster.images[0].nodes = [node_id(2)].into());
+    for op in [evacuate, failover().into()] {
+        let text = fixture.check_error(op).1;
+        assert!(text.contains("all nodes that have image netinst are offline"), "{text}");
+    }
 }
 
 #[test]

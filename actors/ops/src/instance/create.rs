@@ -51,7 +51,7 @@ use crate::steps::machine::new_generation;
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_policy;
 use crate::steps::wipe::wipe_disks_steps;
-use crate::steps::{allocator, disk_sizes, guest, links, parameters};
+use crate::steps::{allocator, cdrom, disk_sizes, guest, links, parameters};
 use crate::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, image, one_stage, os, require_answer,
     require_fact,
@@ -74,6 +74,8 @@ pub struct Plan {
     spec: GuestSpec,
     /// The image to write to disk 0.
     image: Option<InstallImage>,
+    /// The steps that fetch the ISOs for the first start to the node.
+    iso_steps: Vec<Step>,
     /// The OS scripts that install or import the instance.
     scripts: Option<OsScripts>,
     /// The export or backup that fills the disks instead of an installation.
@@ -260,6 +262,7 @@ impl LogicalUnit for InstanceCreate {
                 step.keep_locks(kept_locks(instance, false)).with_message(message)
             }));
         }
+        steps.extend(plan.iso_steps.iter().cloned());
         steps.extend(last_steps(self, plan, add_step, done));
         // A network without a reserved address could be removed, so keep its lock.
         let networks = instance.nics.iter().filter(|nic| nic.addresses().next().is_none());
@@ -371,10 +374,10 @@ fn last_queries(
     plan.map(|plan| (plan.node.uuid, can_run_query(&plan.spec))).into_iter().collect()
 }
 
-/// Returns the query that asks whether a node can run the guest. It leaves out the disks, which do
-/// not exist yet.
+/// Returns the query that asks whether a node can run the guest. It leaves out the disks and the
+/// stored ISOs, which the job brings there.
 fn can_run_query(spec: &GuestSpec) -> FactQuery {
-    TypedQuery::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
+    TypedQuery::can_run(GuestSpec { disks: Vec::new(), ..cdrom::spec_for_query(spec) }).into()
 }
 
 /// Builds the plan and checks everything except whether the node can run the guest.
@@ -433,7 +436,7 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
     }
     os::check_allowed(state, &instance.os).and(image::check_parameters(cluster, &instance))?;
     if op.boot_cdrom {
-        crate::steps::cdrom::boot_once(&mut spec)?;
+        cdrom::boot_once(&mut spec)?;
     }
     crate::steps::profile::require_certificates(op, &mut spec);
     let may_start = op.start && (!op.no_install || op.boot_cdrom);
@@ -451,12 +454,14 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
     let memory_limit = spare.transpose()?.filter(|_| is_unlocked).map(limit);
     let wipes_disks = cluster.settings.prealloc_wipe_disks && adopted.is_empty();
     let ignores_secondary = secondary.is_none() && op.snode.is_some();
+    let iso_steps = if op.start { cdrom::fetch_steps(state, &spec, node)? } else { Vec::new() };
     let node = node.as_ref().clone();
     Ok(Plan {
         instance,
         node,
         spec,
         image,
+        iso_steps,
         scripts,
         import: None,
         may_start,

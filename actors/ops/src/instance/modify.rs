@@ -39,7 +39,7 @@ use crate::steps::live_copy::LiveCopy;
 use crate::steps::mirror::{Replicas, discard_step};
 use crate::steps::policy::check_change;
 use crate::steps::wipe::{wipe_disks_steps, wipe_padding_steps};
-use crate::steps::{guest, links};
+use crate::steps::{cdrom, guest, links};
 use crate::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, log_entry, node, os,
     require_fact, wrong_input,
@@ -233,6 +233,7 @@ impl LogicalUnit for InstanceSetParams {
         let plan = plan.filter(|plan| plan.changes_guest() && !plan.node.offline);
         let query = plan.and_then(|plan| {
             let spec = guest::spec(state, &plan.new, state.next_epoch(&plan.old)).ok()?;
+            let spec = cdrom::spec_for_query(&spec);
             // New disks do not exist yet.
             Some((
                 plan.node.uuid,
@@ -266,6 +267,8 @@ impl LogicalUnit for InstanceSetParams {
         if plan.hotplugs {
             plan.plugs = hotplug::plan_changes(&plan, state)?;
             hotplug::check_can_release(&plan, facts)?;
+            let iso_steps = hotplug::fetch_iso_steps(&plan, state)?;
+            plan.steps_before.extend(iso_steps);
         }
         plan.log_lines.extend(balloon::below_minmem_warning(self, &plan, state));
         Ok(plan)

@@ -31,7 +31,7 @@ use crate::steps::mirror::{check_usable, discard_step};
 use crate::steps::policy::check_new_group;
 use crate::steps::transfer::Transfer;
 use crate::steps::wipe::wipe_padding_steps;
-use crate::steps::{disk_sizes, guest};
+use crate::steps::{cdrom, disk_sizes, guest};
 use crate::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage, node, wrong_input,
     wrong_state,
@@ -44,6 +44,8 @@ pub struct Plan {
     source: Node,
     target: Node,
     spec: GuestSpec,
+    /// The steps that fetch the ISOs of a guest that restarts to the target node.
+    iso_steps: Vec<Step>,
     log_lines: Vec<String>,
     compression: u8,
     /// Whether the cluster wipes new disks.
@@ -85,7 +87,7 @@ fn parse_compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Faul
     }
 }
 
-/// Returns the guest's spec on the target node, without the disks, which do not exist there yet.
+/// Returns the guest's spec on the target node, without the disks and ISOs that the job copies.
 fn target_spec(
     state: &ClusterState,
     instance: &Instance,
@@ -150,7 +152,8 @@ impl LogicalUnit for InstanceMove {
             Vec::from_iter(check_new_group(state, source, target, old, self.ignore_ipolicy)?);
         let mut balloon = None;
         // A live move checks the guest as it runs instead.
-        if old.admin_state == AdminState::Up && !self.live {
+        let restarts = old.admin_state == AdminState::Up && !self.live;
+        if restarts {
             let minmem = memory::min_memory(state, old);
             balloon = guest::check_can_run(
                 state,
@@ -169,7 +172,9 @@ impl LogicalUnit for InstanceMove {
             disk.uuid = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
             disk.location = disk.location.copy_location(disk.uuid, disk.index);
         }
-        let spec = GuestSpec { balloon, ..guest::spec_for_target(state, &new, target)? };
+        let mut spec = GuestSpec { balloon, ..guest::spec_for_target(state, &new, target)? };
+        let iso_steps =
+            if restarts { cdrom::prepare_start(state, &mut spec, target)? } else { Vec::new() };
         let live = || {
             with_disks::check(
                 state,
@@ -186,6 +191,7 @@ impl LogicalUnit for InstanceMove {
             source: source.clone(),
             target: target.clone(),
             spec,
+            iso_steps,
             log_lines,
             compression,
             wipes: guest::cluster(state)?.settings.prealloc_wipe_disks,
@@ -214,6 +220,7 @@ impl LogicalUnit for InstanceMove {
         if let Some(migration) = migration {
             steps.extend(with_disks::steps(migration, new, assign_step(plan, done), done));
         } else {
+            steps.extend(plan.iso_steps.iter().cloned());
             let stopping = format!("* shutting down the instance on node {}", source.name);
             let message =
                 log_lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::steps::growth::check_finished;
-use crate::steps::guest;
 use crate::steps::mirror::Replicas;
+use crate::steps::{cdrom, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, last_stage};
 
 /// The state of the guest before the reboot.
@@ -50,6 +50,8 @@ pub struct Plan {
     /// The secondary replicas, which are activated again unless the disks stay active.
     secondary: Option<Replicas>,
     leftovers: Vec<Step>,
+    /// Steps that fetch the guest's ISOs to the node.
+    iso_steps: Vec<Step>,
 }
 
 /// Whether the guest is only reset instead of restarted.
@@ -85,7 +87,7 @@ impl LogicalUnit for InstanceReboot {
         let mut queries = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
-            (node.uuid, TypedQuery::can_run(spec).into()),
+            (node.uuid, TypedQuery::can_run(cdrom::spec_for_query(&spec)).into()),
         ];
         queries.extend(guest::other_node_queries(state, instance));
         Ok(queries)
@@ -106,6 +108,7 @@ impl LogicalUnit for InstanceReboot {
             Some(_) => PriorState::Resettable,
         };
         let mut spec = guest::spec(state, instance, state.next_epoch(instance))?;
+        let mut iso_steps = Vec::new();
         if !is_reset(self, prior_state) {
             // The guest must not be stopped if it could not be started again.
             guest::check_parameters(cluster, instance)?;
@@ -116,14 +119,16 @@ impl LogicalUnit for InstanceReboot {
                 state,
                 facts,
                 node,
-                &spec,
+                &cdrom::spec_for_query(&spec),
                 memory::min_memory(state, instance),
             )?;
+            iso_steps = cdrom::prepare_start(state, &mut spec, node)?;
         }
         Ok(Plan {
             reserves_memory: guest::is_memory_reservable(state, facts, instance, &spec),
             spec,
             prior_state,
+            iso_steps,
             leftovers: guest::stop_leftovers_steps(state, facts, instance),
             instance: instance.as_ref().clone(),
             node: node.as_ref().clone(),
@@ -155,6 +160,7 @@ impl LogicalUnit for InstanceReboot {
         let is_running = matches!(plan.prior_state, PriorState::Resettable | PriorState::Running);
         let keeps_disks = is_running && self.reboot_type != RebootType::Full;
         let mut steps = plan.leftovers.clone();
+        steps.extend(plan.iso_steps.iter().cloned());
         if is_running {
             let is_graceful = self.reboot_type != RebootType::Soft;
             let timeout = if is_graceful { self.shutdown_timeout.0 } else { Millis(0) };

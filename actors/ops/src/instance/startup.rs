@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::steps::growth::PendingGrowths;
 use crate::steps::mirror::Replicas;
-use crate::steps::{fence, guest};
+use crate::steps::{cdrom, fence, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
 
 #[derive(Serialize, Deserialize)]
@@ -45,6 +45,8 @@ pub struct Plan {
     secondary: Option<Replicas>,
     /// Steps that remove what a migration left on other nodes.
     leftovers: Vec<Step>,
+    /// Steps that fetch the guest's ISOs to the node.
+    iso_steps: Vec<Step>,
     fences: Vec<Step>,
     growths: PendingGrowths,
 }
@@ -65,6 +67,7 @@ impl Plan {
             reserves_memory: false,
             secondary: None,
             leftovers: Vec::new(),
+            iso_steps: Vec::new(),
             fences: Vec::new(),
             growths: PendingGrowths::default(),
         }
@@ -92,7 +95,7 @@ impl LogicalUnit for InstanceStartup {
     type Plan = Plan;
 
     fn check_arguments(&self) -> Result<(), Fault> {
-        crate::steps::cdrom::check_temporary(&self.hvparams)?;
+        cdrom::check_temporary(&self.hvparams)?;
         check_sizes(&self.beparams)
     }
 
@@ -111,7 +114,7 @@ impl LogicalUnit for InstanceStartup {
         let mut queries = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
-            (node.uuid, TypedQuery::can_run(spec).into()),
+            (node.uuid, TypedQuery::can_run(cdrom::spec_for_query(&spec)).into()),
         ];
         queries.extend(guest::other_node_queries(state, instance));
         Ok(queries)
@@ -147,6 +150,7 @@ impl LogicalUnit for InstanceStartup {
             Some(report) => return Err(guest::epoch_mismatch(report, instance, node)),
             None => false,
         };
+        let mut iso_steps = Vec::new();
         if is_running {
             check_no_start_requests(self)?;
             spec.epoch = instance.run_epoch;
@@ -155,9 +159,10 @@ impl LogicalUnit for InstanceStartup {
                 state,
                 facts,
                 node,
-                &spec,
+                &cdrom::spec_for_query(&spec),
                 memory::min_memory(state, &effective),
             )?;
+            iso_steps = cdrom::prepare_start(state, &mut spec, node)?;
         }
         let will_be_up = !self.no_remember || instance.admin_state == AdminState::Up;
         Ok(Plan {
@@ -170,6 +175,7 @@ impl LogicalUnit for InstanceStartup {
             secondary: guest::online_secondary(state, instance)
                 .map(|node| Replicas::for_node(instance, node.uuid)),
             leftovers: guest::stop_leftovers_steps(state, facts, instance),
+            iso_steps,
             fences: if fence::has_lost_target(state, instance) {
                 fence::steps(instance, node.uuid)
             } else {
@@ -206,6 +212,7 @@ impl LogicalUnit for InstanceStartup {
         }
         let start = InstanceChange::Start { epoch: plan.spec.epoch, remember };
         let mut steps = plan.leftovers.clone();
+        steps.extend(plan.iso_steps.iter().cloned());
         if plan.has_exited {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }

@@ -1,21 +1,23 @@
-//! Checks the stored ISOs in CD drives, handles nodes that lack one, and boots from a CD once.
+//! Checks the stored ISOs in CD drives, brings them to a guest's node, and boots from a CD once.
 
 use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::images::{Image, ImageKind, image_name_of};
-use gantry_model::config::{Cluster, GuestSpec, Instance, Node};
+use gantry_model::config::{Cluster, GuestSpec, Node};
 use gantry_model::errors::Fault;
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{InstanceUuid, NodeUuid};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::{
     BootDevice, CDROM_PARAMS, EMPTY_DRIVE, HvOverrides, HvParams, HypervisorKind, ParamRef,
     RawHvParams,
 };
+use gantry_model::units::Millis;
 
-use crate::steps::guest;
 use crate::steps::imaging::find_image;
-use crate::wrong_input;
+use crate::steps::{guest, imaging};
+use crate::{log_entry, wrong_input, wrong_state};
 
 /// Checks that the stored images in the drives exist and are ISOs.
 pub(crate) fn check_isos(cluster: &Cluster, hvparams: &HvParams) -> Result<(), Fault> {
@@ -49,13 +51,12 @@ pub(crate) fn check_temporary(hvparams: &RawHvParams) -> Result<(), Fault> {
 
 /// Returns the stored ISO that the value of a drive names, in the configuration or in a spec.
 fn find_iso<'a>(state: &'a ClusterState, medium: &str) -> Option<&'a Image> {
-    let iso = image_name_of(medium)?;
-    let name = iso.rsplit_once('@').map_or(iso, |(name, _)| name);
-    state.images().iter().find(|image| image.name.as_str() == name)
+    let name = image_name_of(medium)?;
+    state.images().iter().find(|image| image.name.as_str() == name || image.medium() == medium)
 }
 
-/// Leaves out the nodes that lack an ISO of a new instance, unless too few would remain: the error
-/// of the selected node then says how to copy it.
+/// Leaves out the nodes that would have to fetch an ISO of a new instance, unless too few would
+/// remain.
 pub(crate) fn prefer_nodes_with_isos(
     op: &InstanceCreate,
     state: &ClusterState,
@@ -78,39 +79,90 @@ pub(crate) fn prefer_nodes_with_isos(
     }
 }
 
-/// Returns a stored ISO that is configured for a drive of `instance` and that `node` lacks.
-pub(crate) fn find_missing_iso<'a>(
-    state: &'a ClusterState,
-    instance: &Instance,
-    node: NodeUuid,
-) -> Option<&'a Image> {
-    let hvparams = state.cluster.as_ref()?.hvparams_of(instance);
-    CDROM_PARAMS.iter().find_map(|name| {
-        let ParamRef::Text(medium) = hvparams.get(name)? else { return None };
-        find_iso(state, medium).filter(|iso| !iso.nodes.contains(&node))
-    })
+/// Returns the spec for asking a node whether it can run the guest. It has no stored ISOs, so the
+/// job must fetch them to that node.
+pub(crate) fn spec_for_query(spec: &GuestSpec) -> GuestSpec {
+    GuestSpec { hvparams: spec.hvparams.clone().without_stored_isos(), ..spec.clone() }
 }
 
-/// Empties the drives whose ISO `node` lacks, unless the guest boots from a CD. Returns warnings.
+/// Returns the steps that fetch a medium to `node`, if it is a stored ISO. Fails if no online node
+/// has a copy.
+pub(crate) fn fetch_medium_steps(
+    state: &ClusterState,
+    medium: &str,
+    instance: InstanceUuid,
+    node: &Node,
+) -> Result<Vec<Step>, Fault> {
+    let Some(name) = image_name_of(medium) else { return Ok(Vec::new()) };
+    let iso = find_iso(state, medium).ok_or_else(|| {
+        wrong_state(format!("ISO {name} does not exist; eject it with `gnt-instance modify`"))
+    })?;
+    imaging::fetch_steps(state, iso, instance, node)
+}
+
+/// Returns the steps that fetch all stored ISOs of a guest to `node`.
+pub(crate) fn fetch_steps(
+    state: &ClusterState,
+    spec: &GuestSpec,
+    node: &Node,
+) -> Result<Vec<Step>, Fault> {
+    let mut steps = Vec::new();
+    if let HvParams::Kvm(params) = &spec.hvparams {
+        for medium in params.cdroms() {
+            steps.extend(fetch_medium_steps(state, medium, spec.instance, node)?);
+        }
+    }
+    Ok(steps)
+}
+
+/// Like [`fetch_steps`], for a guest that is about to boot. An ISO that no online node has is
+/// removed from `spec` with a warning, unless the guest boots from it.
+pub(crate) fn prepare_start(
+    state: &ClusterState,
+    spec: &mut GuestSpec,
+    node: &Node,
+) -> Result<Vec<Step>, Fault> {
+    let is_online = |uuid: &NodeUuid| state.nodes.get(uuid).is_some_and(|other| !other.offline);
+    let is_available = |iso: &Image| iso.nodes.iter().any(is_online);
+    let warnings = keep_isos(state, spec, is_available, "No online node has");
+    let mut steps = Vec::new();
+    if let Some(message) = log_entry(&warnings) {
+        let nothing = StepAction::Wait { duration: Millis(0) };
+        steps.push(Step::new("leave out missing ISOs", nothing).with_message(message));
+    }
+    steps.extend(fetch_steps(state, spec, node)?);
+    Ok(steps)
+}
+
+/// Empties the drives whose ISO `node` lacks, unless the guest boots from it. Returns warnings.
 pub(crate) fn eject_missing_isos(
     state: &ClusterState,
     spec: &mut GuestSpec,
     node: NodeUuid,
 ) -> Vec<String> {
+    keep_isos(state, spec, |iso| iso.nodes.contains(&node), "The target node lacks")
+}
+
+/// Ejects all stored ISOs except those that `is_kept` accepts and the one that the guest boots
+/// from. Returns warnings, in which `reason` precedes the ISO.
+fn keep_isos(
+    state: &ClusterState,
+    spec: &mut GuestSpec,
+    is_kept: impl Fn(&Image) -> bool,
+    reason: &str,
+) -> Vec<String> {
     let mut warnings = Vec::new();
     let HvParams::Kvm(params) = &mut spec.hvparams else { return warnings };
-    if params.boot_order == BootDevice::Cdrom || params.cdrom_boot_once {
-        return warnings;
-    }
-    for medium in params.cdroms_mut() {
-        if let Some(iso) = find_iso(state, medium).filter(|iso| !iso.nodes.contains(&node)) {
-            let name = &iso.name;
-            warnings.push(format!(
-                " - WARNING: The target node lacks ISO {name}, so the guest starts without it; \
-                 run `gnt-image copy {name}` or eject the CD before its next start"
-            ));
-            EMPTY_DRIVE.clone_into(medium);
+    let boots_from_cd = params.boot_order == BootDevice::Cdrom || params.cdrom_boot_once;
+    for medium in params.cdroms_mut().into_iter().skip(usize::from(boots_from_cd)) {
+        let Some(value) = image_name_of(medium) else { continue };
+        let iso = find_iso(state, medium);
+        if iso.is_some_and(&is_kept) {
+            continue;
         }
+        let name = iso.map_or(value, |iso| iso.name.as_str());
+        warnings.push(format!(" - WARNING: {reason} ISO {name}, so the guest starts without it"));
+        EMPTY_DRIVE.clone_into(medium);
     }
     warnings
 }

@@ -120,20 +120,18 @@ fn find_blocker(
         .filter(|blocker| *blocker != MigrationBlocker::NotRunning)
 }
 
-/// Says which ISO would keep the guest from running on `target`. A stopped guest needs none, and
-/// the failover from an offline node goes without it.
+/// Says why the guest could not get the ISO that it boots from, if it restarted on `target`.
 fn describe_missing_iso(
     state: &ClusterState,
     instance: &Instance,
     target: &NodeName,
 ) -> Option<String> {
-    let node = state.nodes.values().find(|node| node.name == *target)?;
-    let is_offline = state.nodes.get(&instance.primary)?.offline;
-    if instance.admin_state != AdminState::Up || is_offline || node.uuid == instance.primary {
+    let node = state.node_by_name(target)?;
+    if instance.admin_state != AdminState::Up || node.uuid == instance.primary {
         return None;
     }
-    let iso = &cdrom::find_missing_iso(state, instance, node.uuid)?.name;
-    Some(format!("node {target} lacks its ISO; run `gnt-image copy {iso}`"))
+    let mut spec = guest::spec_for_target(state, instance, node).ok()?;
+    cdrom::prepare_start(state, &mut spec, node).err().map(|fault| fault.message)
 }
 
 /// Plans one job for each instance. With `restarts`, running guests fail over instead of migrating.
@@ -176,7 +174,8 @@ pub(crate) fn plan<'a>(
             .filter(|instance| migrates(instance))
             .filter_map(|instance| Some((*instance, find_blocker(state, facts, instance)?))),
     )?;
-    reject_stuck(instances.iter().filter_map(|instance| {
+    // A guest that migrates has its ISOs on its own node.
+    reject_stuck(instances.iter().filter(|instance| !migrates(instance)).filter_map(|instance| {
         let target = placements.get(&instance.name).unwrap_or_default().first()?;
         Some((*instance, describe_missing_iso(state, instance, target)?))
     }))?;

@@ -6,7 +6,7 @@ use gantry_model::config::images::{Image, ImageChange, ImageKind, image_name_of,
 use gantry_model::config::{Cluster, Instance, Node, Volume};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{ImageUuid, NodeUuid};
+use gantry_model::ids::{ImageUuid, InstanceUuid, NodeUuid};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::{DiskWriteImage, ImageAction, NodeImage};
@@ -55,7 +55,7 @@ impl InstallImage {
                     (
                         name,
                         image.content.size,
-                        Self::Stored(image.uuid, fetch_steps(state, image, instance, node)?),
+                        Self::Stored(image.uuid, installation_steps(state, image, instance, node)?),
                     )
                 }
             };
@@ -102,12 +102,36 @@ impl InstallImage {
     }
 }
 
-/// The steps that fetch an image to the node. They also run if the node should have a copy, because
-/// it may have lost it. The copy stays if the job fails.
-fn fetch_steps(
+/// Like [`fetch_steps`], with the warnings about installing `instance` from the image.
+fn installation_steps(
     state: &ClusterState,
     image: &Image,
     instance: &Instance,
+    node: &Node,
+) -> Result<Vec<Step>, Fault> {
+    let mut steps = fetch_steps(state, image, instance.uuid, node)?;
+    let is_locked_out = build_cloud_init(guest::cluster(state)?, instance)?
+        .is_some_and(|seed| seed.ssh_keys.is_empty() && seed.user_data.is_empty());
+    if let Some(first) = steps.first_mut() {
+        let lines = [
+            is_locked_out.then(|| {
+                " - WARNING: Without --ssh-key or --user-data, nobody can log in to a cloud image"
+                    .into()
+            }),
+            super::profile::other_firmware_warning(guest::cluster(state)?, image, instance),
+            first.log_message.take(),
+        ];
+        first.log_message = crate::log_entry(&Vec::from_iter(lines.into_iter().flatten()));
+    }
+    Ok(steps)
+}
+
+/// The steps that fetch an image to the node. They also run if the node should have a copy, because
+/// it may have lost it. The copy stays if the job fails.
+pub(crate) fn fetch_steps(
+    state: &ClusterState,
+    image: &Image,
+    instance: InstanceUuid,
     node: &Node,
 ) -> Result<Vec<Step>, Fault> {
     let name = &image.name;
@@ -130,19 +154,9 @@ fn fetch_steps(
     let from =
         online.iter().take(SOURCES_MAX).map(|other| (other.uuid, other.address.clone())).collect();
     let action =
-        ImageAction::Fetch { content: image.content.clone(), from, instance: Some(instance.uuid) };
-    let is_locked_out = build_cloud_init(guest::cluster(state)?, instance)?
-        .is_some_and(|seed| seed.ssh_keys.is_empty() && seed.user_data.is_empty());
-    let lines = [
-        is_locked_out.then(|| {
-            " - WARNING: Without --ssh-key or --user-data, nobody can log in to a cloud image"
-                .into()
-        }),
-        super::profile::other_firmware_warning(guest::cluster(state)?, image, instance),
-        (!has_copy).then(|| format!("* copying image {name} to node {}...", node.name)),
-    ];
+        ImageAction::Fetch { content: image.content.clone(), from, instance: Some(instance) };
     let get = StepAction::call(node.uuid, NodeImage { image: image.uuid, action });
-    let message = crate::log_entry(&Vec::from_iter(lines.into_iter().flatten()));
+    let message = (!has_copy).then(|| format!("* copying image {name} to node {}...", node.name));
     let mut steps =
         vec![Step::new(format!("get image {name}"), get).with_optional_message(message)];
     if !has_copy {

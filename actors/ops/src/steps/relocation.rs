@@ -178,6 +178,8 @@ pub struct FailoverPlan {
     outdated_epoch: Option<RunEpoch>,
     /// The steps that stop the remnants of migrations on any node.
     cleanup_steps: Vec<Step>,
+    /// The steps that fetch the guest's ISOs to the target node.
+    iso_steps: Vec<Step>,
     /// The replicas on the source node that are inactive, for example after a reboot, and so cannot
     /// sync to the target. `None` if the source node is unreachable.
     inactive_on_source: Option<Replicas>,
@@ -227,10 +229,7 @@ pub(crate) fn facts(
     let source = guest::primary_even_if_offline(state, instance)?;
     let mut queries = vec![(target.uuid, guest::guest_query(instance))];
     if instance.admin_state == AdminState::Up {
-        let mut spec = guest::spec_for_target(state, instance, target)?;
-        if source.offline {
-            cdrom::eject_missing_isos(state, &mut spec, target.uuid);
-        }
+        let spec = cdrom::spec_for_query(&guest::spec_for_target(state, instance, target)?);
         queries.push((target.uuid, FactQuery::Node));
         queries.push((target.uuid, TypedQuery::can_run(spec).into()));
     }
@@ -257,13 +256,16 @@ pub(crate) fn check(
     let mut log_lines = Vec::new();
     log_lines.extend(check_new_group(state, source, target, instance, ignored.policy)?);
     let mut spec = guest::spec_for_target(state, instance, target)?;
+    let mut iso_steps = Vec::new();
     if instance.admin_state == AdminState::Up {
-        // A missing CD must not keep the guest of a dead node down.
+        let min_memory = memory::min_memory(state, instance);
+        spec.balloon =
+            guest::check_can_run(state, facts, target, &cdrom::spec_for_query(&spec), min_memory)?;
+        // The guest of a dead node must not wait for a copy, which may also fail.
         if source.offline {
             log_lines.extend(cdrom::eject_missing_isos(state, &mut spec, target.uuid));
         }
-        spec.balloon =
-            guest::check_can_run(state, facts, target, &spec, memory::min_memory(state, instance))?;
+        iso_steps = cdrom::prepare_start(state, &mut spec, target)?;
     } else {
         log_lines.push(MEMORY_NOT_CHECKED.to_owned());
     }
@@ -309,6 +311,7 @@ pub(crate) fn check(
         forced,
         outdated_epoch,
         cleanup_steps,
+        iso_steps,
         inactive_on_source,
         inactive_on_target,
         fence_steps,
@@ -460,6 +463,7 @@ pub(crate) fn steps(
     let is_up = instance.admin_state == AdminState::Up;
     let mut builder = StepBuilder::with_lines(plan.log_lines.clone());
     builder.add_all(plan.cleanup_steps.iter().cloned());
+    builder.add_all(plan.iso_steps.iter().cloned());
     let [_, on_source] = Replicas::for_node(instance, source.uuid).split(&plan.lost_disks);
     let [replacements, on_target] =
         Replicas::for_node(instance, target.uuid).split(&plan.lost_disks);

@@ -31,7 +31,10 @@ pub(super) fn check(scope: &Scope<'_>, instance: &Instance, findings: &mut Findi
         let hosts = scope.nodes.iter().filter(|node| node.vm_capable && !node.offline);
         let lacking = hosts.filter(|node| !image.nodes.contains(&node.uuid));
         if let Some(nodes) = format_names(lacking.map(|node| node.name.as_str())) {
-            let text = format!("it cannot run on {nodes}, which lack its ISO {}", image.name);
+            let text = format!(
+                "an automatic failover to {nodes} would not find its ISO {} there",
+                image.name
+            );
             let fix = format!("run `gnt-image copy {}`, or eject the CD", image.name);
             findings.add_warning(Code::InstanceMissingDisk, name, text, fix);
         }

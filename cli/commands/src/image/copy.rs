@@ -9,8 +9,8 @@ use gantry_model::opcodes::ImageCopy;
 
 /// Copy an image to all nodes that lack it
 ///
-/// A guest with an ISO in its drive runs only on nodes that have a copy. `gantry image add` copies
-/// an ISO to all nodes, so this is for nodes that were down or have joined since.
+/// An automatic failover does not wait for a copy of the ISO in a guest's drive. `gantry image add`
+/// copies an ISO to all nodes, so this is for nodes that were down or have joined since.
 ///
 /// Example: gantry image copy debian-13-netinst
 #[derive(Clone, Debug, clap::Args)]

@@ -30,7 +30,7 @@ use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_new_group;
 use crate::steps::progress::next_report_delay;
 use crate::steps::relocation::{StepBuilder, assign_step, find_outdated_guest, stop_outdated_step};
-use crate::steps::{guest, mirror};
+use crate::steps::{cdrom, guest, mirror};
 
 /// The plan of a migration.
 #[derive(Serialize, Deserialize)]
@@ -49,6 +49,8 @@ pub struct Migration {
     shrinks_to: Option<MiB>,
     /// The epoch of a stale guest on the target node.
     leftover_epoch: Option<RunEpoch>,
+    /// The steps that fetch the guest's ISOs to the target node.
+    iso_steps: Vec<Step>,
     /// The first lines of the job log.
     log_lines: Vec<String>,
     /// Whether an allocator chose the target node.
@@ -186,6 +188,7 @@ pub(super) fn check(
         live: mode == MigrationMode::Live,
         paused,
         leftover_epoch: find_outdated_guest(facts, instance, target)?,
+        iso_steps: cdrom::fetch_steps(state, &spec, target)?,
         spec: GuestSpec { hvparams, balloon, ..spec },
         shrinks_to,
         log_lines,
@@ -251,6 +254,7 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     let Migration { instance, source, target, spec, .. } = plan;
     let mut script = StepBuilder::with_lines(plan.log_lines.clone());
     script.log(format!("Migrating instance {}", instance.name));
+    script.add_all(plan.iso_steps.iter().cloned());
     script
         .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, target.uuid, epoch)));
     open_disks_shared(plan, &mut script);

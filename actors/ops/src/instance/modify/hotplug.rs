@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::LIMITS;
 use super::{Plan, disks_only_in};
-use crate::steps::guest;
+use crate::steps::{cdrom, guest};
 
 /// One change to the running guest.
 #[derive(Serialize, Deserialize)]
@@ -89,6 +89,17 @@ pub(super) fn plan_changes(plan: &Plan, state: &ClusterState) -> Result<Vec<Hotp
         }
     }
     Ok(plugs)
+}
+
+/// Returns the steps that fetch the ISOs to the node that the guest is about to get.
+pub(super) fn fetch_iso_steps(plan: &Plan, state: &ClusterState) -> Result<Vec<Step>, Fault> {
+    let mut steps = Vec::new();
+    for plug in &plan.plugs {
+        if let Hotplug::Medium { medium, .. } = &plug.change {
+            steps.extend(cdrom::fetch_medium_steps(state, medium, plan.old.uuid, &plan.node)?);
+        }
+    }
+    Ok(steps)
 }
 
 fn step(plan: &Plan, HotplugChange { device, change }: &HotplugChange) -> Step {

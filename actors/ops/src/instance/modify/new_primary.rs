@@ -9,7 +9,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::Plan;
 use crate::steps::policy::check_new_group;
-use crate::steps::{fence, guest, mirror};
+use crate::steps::{cdrom, fence, guest, mirror};
 use crate::{node, require_answer, wrong_input, wrong_state};
 
 pub(super) fn queries(
@@ -20,7 +20,8 @@ pub(super) fn queries(
     let Some(name) = &op.pnode else { return Ok(Vec::new()) };
     let target = node::find(state, name)?;
     mirror::check_usable(target)?;
-    let can_run = TypedQuery::can_run(guest::spec_for_target(state, instance, target)?);
+    let spec = cdrom::spec_for_query(&guest::spec_for_target(state, instance, target)?);
+    let can_run = TypedQuery::can_run(spec);
     Ok(guest::other_node_queries(state, instance).chain([(target.uuid, can_run.into())]).collect())
 }
 
@@ -47,11 +48,8 @@ pub(super) fn plan_change(
     }
     let warning = check_new_group(state, &plan.node, target, old, op.ignore_ipolicy)?;
     plan.log_lines.extend(warning);
-    match require_answer(
-        facts,
-        target,
-        &TypedQuery::can_run(guest::spec_for_target(state, old, target)?),
-    ) {
+    let spec = cdrom::spec_for_query(&guest::spec_for_target(state, old, target)?);
+    match require_answer(facts, target, &TypedQuery::can_run(spec)) {
         Err(fault) if op.force => plan.log_lines.push(format!(" - WARNING: {}", fault.one_line())),
         checked => checked.map(drop)?,
     }

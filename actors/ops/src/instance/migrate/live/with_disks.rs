@@ -17,9 +17,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::super::{find_migration_blocker, movable_query};
 use super::{Migration, prepare, send_memory};
-use crate::steps::guest;
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::relocation::{StepBuilder, stop_outdated_step};
+use crate::steps::{cdrom, guest};
 use crate::wrong_state;
 
 /// Whether the instance's disks hold data that only its primary node has.
@@ -28,11 +28,12 @@ pub(super) fn is_needed(instance: &Instance) -> bool {
     rules.reach == Reach::Node && rules.kind != DiskKind::Fake
 }
 
-/// Returns the spec for asking the target node whether it can run the guest. Local disks are left
-/// out, because they do not exist there yet.
+/// Returns the spec for asking the target node whether it can run the guest. Local disks and
+/// stored ISOs are left out, because the job brings them there.
 pub(crate) fn spec_for_query(instance: &Instance, spec: &GuestSpec) -> GuestSpec {
     let is_local = instance.disk_template.rules().reach == Reach::Node;
-    GuestSpec { disks: if is_local { Vec::new() } else { spec.disks.clone() }, ..spec.clone() }
+    let spec = cdrom::spec_for_query(spec);
+    if is_local { GuestSpec { disks: Vec::new(), ..spec } } else { spec }
 }
 
 /// Returns the additional queries that a live move needs.
@@ -77,6 +78,7 @@ pub(crate) fn steps(
     let Migration { instance, source, target, spec, .. } = plan;
     let copies = LiveCopy { old: instance, new };
     let mut script = StepBuilder::with_lines(plan.log_lines.clone());
+    script.add_all(plan.iso_steps.iter().cloned());
     script
         .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, target.uuid, epoch)));
     prepare(plan, &mut script);
