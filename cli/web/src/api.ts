@@ -46,6 +46,7 @@ export type Instance = {
   "be/vcpus": number;
   "disk.sizes": number[];
   "nic.ips": (string | null)[];
+  "nic.ip6s": (string | null)[];
   "nic.macs": string[];
 };
 export type JobItem = {

@@ -1,3 +1,9 @@
+import type { Instance } from "./api";
+
+/** The IP addresses of an instance, interface by interface. */
+export const addresses = (instance: Instance) =>
+  instance["nic.ips"].flatMap((ip, index) => [ip, instance["nic.ip6s"][index]]).filter(Boolean);
+
 export const count = (n: number, noun: string) =>
   `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
 

@@ -53,7 +53,8 @@ pub struct ImportArgs {
     /// Create an empty disk instead of converting the package's disks; keys: size, name, mode
     #[arg(long, value_name = "N:KEY=VALUE,...")]
     pub(crate) disk: Vec<String>,
-    /// Replace the package's interfaces; keys: mac, ip, name, network, mode, link, vlan
+    /// Replace the package's interfaces; keys: mac, ip, ip6, name, network, mode, link, vlan,
+    /// antispoof, firewall
     #[arg(long, value_name = "N[:KEY=VALUE,...]")]
     pub(crate) net: Vec<String>,
     /// Leave out all network interfaces

@@ -1,6 +1,9 @@
 //! The description of a virtual machine that an OVF descriptor and a `config.ini` have in common.
 
+use std::net::Ipv6Addr;
+
 use gantry_model::config::exports::Section;
+use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
 use gantry_model::config::{DISKS_MAX, NICS_MAX, NicMode, parse_mac};
 use gantry_model::names::{NameError, is_device_name};
 use gantry_model::opcodes::IpChoice;
@@ -8,7 +11,8 @@ use gantry_model::params::{BackendOverrides, HypervisorKind, ParamError};
 use gantry_model::tags::{TagError, check_tags};
 
 /// The settings of an interface: the key in `config.ini`, and the element in Ganeti's section.
-pub(crate) const NIC_FIELDS: [(&str, &str); 7] = [
+/// Ganeti ignores the last three.
+pub(crate) const NIC_FIELDS: [(&str, &str); 10] = [
     ("mode", "Mode"),
     ("mac", "MACAddress"),
     ("ip", "IPAddress"),
@@ -16,6 +20,9 @@ pub(crate) const NIC_FIELDS: [(&str, &str); 7] = [
     ("network", "Net"),
     ("name", "Name"),
     ("vlan", "Vlan"),
+    ("ip6", "IPv6Address"),
+    ("antispoof", "AntiSpoof"),
+    ("firewall", "Firewall"),
 ];
 
 #[derive(Debug, Default)]
@@ -104,6 +111,12 @@ pub(crate) enum NicError {
     Mac(String),
     #[error("ip {0:?} must be an IP address or pool")]
     Ip(String),
+    #[error("ip6 {0:?} must be an IPv6 address or pool")]
+    Ip6(String),
+    #[error("antispoof {0:?} must be off, mac or ip")]
+    AntiSpoof(String),
+    #[error("firewall {0:?} must be names of rule sets, such as web+admin")]
+    Firewall(String),
     #[error("mode {0:?} must be bridged, routed or openvswitch")]
     Mode(String),
     #[error("name {0:?} must be a short text other than a number")]
@@ -180,6 +193,15 @@ pub(crate) fn check_nic(nic: &Section) -> Result<(), NicError> {
                 NicError::Mac(value.clone())
             }
             "ip" if value.parse::<IpChoice>().is_err() => NicError::Ip(value.clone()),
+            "ip6" if value != "pool" && value.parse::<Ipv6Addr>().is_err() => {
+                NicError::Ip6(value.clone())
+            }
+            "antispoof" if value.parse::<AntiSpoof>().is_err() => {
+                NicError::AntiSpoof(value.clone())
+            }
+            "firewall" if value.parse::<RuleSetList>().is_err() => {
+                NicError::Firewall(value.clone())
+            }
             "mode" if NicMode::from_name(value).is_none() => NicError::Mode(value.clone()),
             "name" if !is_device_name(value) => NicError::Name(value.clone()),
             _ => continue,

@@ -179,7 +179,8 @@ fn parse_devices(options: &[String], keys: &[&'static str]) -> Result<Vec<Sectio
 fn parse_nics(options: &[String]) -> Result<Vec<Section>, OptionError> {
     let mut nics = parse_devices(options, &NIC_FIELDS.map(|(key, _)| key))?;
     for nic in &mut nics {
-        nic.retain(|key, value| key == "ip" || explicit_value(value).is_some());
+        // A `config.ini` cannot say `ip6=none`, so that stays and is refused.
+        nic.retain(|key, value| key == "ip" || key == "ip6" || explicit_value(value).is_some());
         check_nic(nic)?;
     }
     Ok(nics)

@@ -1,6 +1,6 @@
 import { type Action, useAction } from "../action";
 import type { Instance } from "../api";
-import { link, mib } from "../format";
+import { addresses, link, mib } from "../format";
 import { useLive } from "../live";
 import { Await, Facts, InstanceState, Title, usePermission } from "../components";
 import { Usage } from "../usage";
@@ -84,7 +84,7 @@ export function InstancePage({ name }: { name: string }) {
     Disks: [instance.disk_template, ...instance["disk.sizes"].map(mib), instance.disk_health]
       .filter(Boolean)
       .join(", "),
-    Addresses: [...instance["nic.ips"], ...instance["nic.macs"]].filter(Boolean).join(", "),
+    Addresses: [...addresses(instance), ...instance["nic.macs"]].join(", "),
     Tags: instance.tags.join(", "),
     Protected: instance.settings.protected ?? "no",
     Notes: instance.settings.notes && <span class="notes">{instance.settings.notes}</span>,

@@ -1,12 +1,13 @@
 import { useState } from "preact/hooks";
 import { useAction } from "../action";
 import { type Instance, type Page, query } from "../api";
-import { count, link, mib } from "../format";
+import { addresses, count, link, mib } from "../format";
 import { useLive } from "../live";
 import { Await, InstanceState, STATES, Table, Title, usePermission, usePager } from "../components";
 import { creation } from "./create";
 
-const FIELDS = "name,status,pnode,be/maxmem,be/vcpus,disk_template,disk.sizes,nic.ips,tags";
+const FIELDS =
+  "name,status,pnode,be/maxmem,be/vcpus,disk_template,disk.sizes,nic.ips,nic.ip6s,tags";
 
 const COLUMNS = {
   Name: (instance: Instance) => <a href={link("instances", instance.name)}>{instance.name}</a>,
@@ -16,7 +17,7 @@ const COLUMNS = {
     `${count(instance["be/vcpus"], "CPU")}, ${mib(instance["be/maxmem"])}`,
   Disks: (instance: Instance) =>
     [instance.disk_template, ...instance["disk.sizes"].map(mib)].join(", "),
-  Addresses: (instance: Instance) => instance["nic.ips"].filter(Boolean).join(", "),
+  Addresses: (instance: Instance) => addresses(instance).join(", "),
   Tags: (instance: Instance) => instance.tags.join(", "),
 };
 

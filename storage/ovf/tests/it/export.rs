@@ -9,6 +9,7 @@ const CONFIG: &str = "\
 [instance]\nname = db.example\nhypervisor = kvm\ndisk_template = drbd\ntags = a b:c
 nic_count = 2
 nic0_mac = aa:00:00:00:00:01\nnic0_mode = routed\nnic0_link = 100\nnic0_ip = 192.0.2.7
+nic0_ip6 = 2001:db8::7\nnic0_antispoof = ip\nnic0_firewall = web+admin
 nic1_mac = aa:00:00:00:00:02\nnic1_network = lan\nnic1_name = <back>\nnic1_vlan = .12
 disk_count = 3
 disk0_dump = one\ndisk0_size = 2\ndisk0_name = root\ndisk0_mode = rw
