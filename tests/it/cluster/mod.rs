@@ -13,6 +13,7 @@ mod disk_faults;
 mod failover;
 mod fair_queue;
 mod fencing;
+mod firewall_locks;
 mod full_disk;
 mod guards;
 mod hooks;

@@ -76,10 +76,17 @@ impl LockName {
         Self { level: LockLevel::Cluster, member: LockMember::One("settings".into()) }
     }
 
-    /// The firewall rule sets and their assignment to networks, `cluster/firewall`.
+    /// A firewall rule set, existing or not.
     #[must_use]
-    pub fn firewall() -> Self {
-        Self { level: LockLevel::Cluster, member: LockMember::One("firewall".into()) }
+    pub fn rule_set(name: &crate::names::RuleSetName) -> Self {
+        Self { level: LockLevel::Cluster, member: LockMember::One(format!("firewall:{name}")) }
+    }
+
+    /// The rules that a network gives to its NICs. It is acquired after all rule sets.
+    #[must_use]
+    pub fn network_rules(network: NetworkUuid) -> Self {
+        let member = LockMember::One(format!("network-rules:{network}"));
+        Self { level: LockLevel::Cluster, member }
     }
 
     /// A repository of backups, existing or not.

@@ -23,7 +23,7 @@ impl LogicalUnit for FirewallAdd {
     }
 
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
-        Ok(one_stage([(LockName::firewall(), LockMode::Exclusive)]))
+        Ok(one_stage([(LockName::rule_set(&self.name), LockMode::Exclusive)]))
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<(), Fault> {

@@ -2,6 +2,7 @@
 
 mod add;
 mod list;
+pub(crate) mod locks;
 mod modify;
 mod remove;
 pub(crate) mod rollout;

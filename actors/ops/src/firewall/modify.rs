@@ -5,18 +5,32 @@ use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::FirewallSetParams;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::rollout;
-use crate::{LogicalUnit, one_stage, wrong_input};
+use super::{locks, rollout};
+use crate::{LogicalUnit, first_stage, last_stage, wrong_input};
 
 impl LogicalUnit for FirewallSetParams {
     type Plan = Vec<Step>;
 
-    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
-        Ok(one_stage(rollout::locks()))
+    /// Locks the set, then its networks, then its instances. Each stage keeps other jobs from
+    /// adding to what the next one locks.
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let name = &self.name;
+        Ok(match stage {
+            0 => first_stage([(LockName::rule_set(name), LockMode::Exclusive)]),
+            1 => {
+                let networks =
+                    state.networks.values().filter(|network| network.rule_sets.contains(name));
+                let networks = networks
+                    .map(|network| (LockName::network_rules(network.uuid), LockMode::Exclusive));
+                LockStage { last: false, ..last_stage(networks) }
+            }
+            _ => last_stage(locks::for_users(state, |nic| state.rule_sets_of(nic).contains(&name))),
+        })
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {

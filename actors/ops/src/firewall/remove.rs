@@ -4,6 +4,7 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::FirewallRemove;
 use gantry_model::rpc::facts::Facts;
@@ -14,7 +15,7 @@ impl LogicalUnit for FirewallRemove {
     type Plan = ();
 
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
-        Ok(one_stage(super::rollout::locks()))
+        Ok(one_stage([(LockName::rule_set(&self.name), LockMode::Exclusive)]))
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<(), Fault> {

@@ -11,7 +11,6 @@ use gantry_model::config::{Instance, Nic, Node};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::rpc::calls::NodeFirewall;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
@@ -42,15 +41,6 @@ pub(crate) fn skipped_warning(node: &Node) -> String {
          firewall settings",
         node.name
     )
-}
-
-/// The locks for a change of rules that instances may use. A job that starts or migrates a guest
-/// has the old rules in its plan, and its instance may not exist yet, so all instances are locked.
-pub(crate) fn locks() -> [(LockName, LockMode); 2] {
-    [
-        (LockName::firewall(), LockMode::Exclusive),
-        (LockName::set(LockLevel::Instance), LockMode::Shared),
-    ]
 }
 
 /// The nodes that may run the instance's guest.

@@ -3,13 +3,14 @@
 use gantry_model::config::firewall::{AntiSpoof, NicFirewall, RULES_MAX};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
+use gantry_model::jobs::locks::{LockLevel, LockName};
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::{InstanceCreate, OpCode};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::NodeCall;
 use serde_json::{Value, json};
 
-use crate::fixture::{Fixture, all_steps};
+use crate::fixture::{Fixture, all_steps, lock_stages};
 use crate::samples::backups::with_repository;
 use crate::samples::exports::{export, import, with_kvm};
 use crate::samples::firewall::with_rule_sets;
@@ -262,5 +263,33 @@ fn a_filtered_nic_is_not_switched_to_open_vswitch() {
         assert!(text.contains("for these instances: web1"), "{text}");
         fixture.run(modify_nic(json!({ "antispoof": "off" })));
         fixture.check(&change).expect("nothing is filtered");
+    }
+}
+
+#[test]
+fn a_job_that_does_not_name_its_rule_sets_keeps_only_those_that_it_uses() {
+    let names = json!({ "instance_name": "web1", "new_name": "web2" });
+    for (mut fixture, change) in [
+        (with_export(), import(json!({}))),
+        (with_disks(), op("INSTANCE_CLONE", names.clone())),
+        (with_disks(), op("INSTANCE_RENAME", names)),
+    ] {
+        fixture.run(op("FIREWALL_ADD", json!({ "name": "web" })));
+        let network = fixture.state.networks.keys().next().expect("net1");
+        let ssh = LockName::rule_set(&"ssh".parse().expect("a name"));
+        let expected = [LockName::bgl(), ssh, LockName::network_rules(*network)];
+        let stages = lock_stages(&change, &fixture.state).expect("locks can be named");
+        let held: Vec<&LockName> = stages[0].changes.iter().map(|(name, _)| name).collect();
+        assert!(expected.iter().all(|name| held.contains(&name)), "{held:?}");
+
+        let steps = all_steps(&change, &fixture.check(&change).expect("not refused"));
+        let releases: Vec<_> = steps.into_iter().filter_map(|step| step.keeps).collect();
+        assert!(!releases.is_empty(), "{}", change.summary());
+        for kept in releases {
+            let mut kept: Vec<LockName> = kept.into_iter().map(|(name, _)| name).collect();
+            kept.retain(|name| name.level == LockLevel::Cluster);
+            kept.sort();
+            assert_eq!(kept, expected, "{}", change.summary());
+        }
     }
 }

@@ -53,8 +53,8 @@ use crate::steps::policy::check_policy;
 use crate::steps::wipe::wipe_disks_steps;
 use crate::steps::{allocator, cdrom, disk_sizes, guest, links, parameters};
 use crate::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, image, one_stage, os, require_answer,
-    require_fact,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, firewall, image, one_stage, os,
+    require_answer, require_fact,
 };
 
 /// The maximum number of disks of an instance.
@@ -104,6 +104,15 @@ fn name_check(op: &InstanceCreate) -> NameCheck<'_> {
     NameCheck { name: &op.instance_name, name_check: op.name_check, ip_check: op.ip_check }
 }
 
+/// Returns the locks for the firewall rules that the new instance may get.
+fn firewall_locks(op: &InstanceCreate, state: &ClusterState) -> BTreeSet<(LockName, LockMode)> {
+    let mut locks = firewall::locks::for_requests(state, op.nics.iter(), op.instance_communication);
+    if is_import(op) {
+        locks.extend(firewall::locks::for_unknown_nics(state));
+    }
+    locks
+}
+
 impl LogicalUnit for InstanceCreate {
     type Plan = Plan;
 
@@ -120,7 +129,9 @@ impl LogicalUnit for InstanceCreate {
         if self.pnode.is_none() {
             let mut locks = placement::locks(self, stage, state);
             let networks = networks.filter(|_| stage > 0);
-            locks.changes.extend(networks.map(|(name, mode)| (name, LockChange::Hold(mode))));
+            let rules = firewall_locks(self, state).into_iter().filter(|_| stage == 0);
+            let others = rules.chain(networks);
+            locks.changes.extend(others.map(|(name, mode)| (name, LockChange::Hold(mode))));
             return Ok(locks);
         }
         let secondary = find_secondary(self, state)?.map(|node| node.uuid);
@@ -133,7 +144,7 @@ impl LogicalUnit for InstanceCreate {
         let mode = if is_diskless { LockMode::Shared } else { LockMode::Exclusive };
         let nodes = guest::node_locks(nodes).map(|(name, _)| (name, mode));
         let first = import::repository_lock(self, state).into_iter().chain([instance]);
-        Ok(one_stage(first.chain(nodes).chain(networks)))
+        Ok(one_stage(first.chain(firewall_locks(self, state)).chain(nodes).chain(networks)))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -270,7 +281,11 @@ impl LogicalUnit for InstanceCreate {
         let networks =
             networks.into_iter().map(|network| (LockName::network(network), LockMode::Shared));
         let networks = networks.chain(plan.import.as_ref().and_then(Import::repository_lock));
-        keep_locks(steps, &Vec::from_iter(address_locks(self.nics.iter()).chain(networks)))
+        let rules = firewall::locks::for_nics(&instance.nics);
+        keep_locks(
+            steps,
+            &Vec::from_iter(address_locks(self.nics.iter()).chain(networks).chain(rules)),
+        )
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -34,6 +34,7 @@ pub(crate) use self::balloon::step as balloon_step;
 use super::checks::nics::{address_locks, keep_locks, network_locks};
 use super::checks::osparams::check_new_image;
 use super::create::{create_disk_step, create_replica_step};
+use crate::firewall::locks::{for_nics, for_requests};
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros, with_allocated_sizes};
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::mirror::{Replicas, discard_step};
@@ -192,7 +193,11 @@ impl LogicalUnit for InstanceSetParams {
         let instance = guest::find(state, &self.instance_name)?;
         if stage == 0 {
             let instance_lock = (LockName::instance(&instance.name), LockMode::Exclusive);
-            return Ok(first_stage(disks::lock(self).into_iter().chain([instance_lock])));
+            let requests = self.nics.iter().map(|change| &change.values);
+            let rules = for_requests(state, requests, self.instance_communication == Some(true));
+            return Ok(first_stage(
+                rules.into_iter().chain(disks::lock(self)).chain([instance_lock]),
+            ));
         }
         let target = self.pnode.as_ref().or(self.remote_node.as_ref());
         let target = target.map(|name| node::find(state, name)).transpose()?;
@@ -336,7 +341,9 @@ impl LogicalUnit for InstanceSetParams {
         }
         steps.extend(self.runtime_mem.map(|memory| balloon_step(old, memory)));
         let addresses = address_locks(self.nics.iter().map(|change| &change.values));
-        keep_locks(steps, &Vec::from_iter(addresses.chain(disks::lock(self))))
+        // The instance's lock is enough for the rules that it already has.
+        let new_rules = &for_nics(&new.nics) - &for_nics(&old.nics);
+        keep_locks(steps, &Vec::from_iter(addresses.chain(disks::lock(self)).chain(new_rules)))
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -20,6 +20,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
 use super::checks::name::NameCheck;
+use crate::firewall::locks::{for_nics, for_unknown_nics};
 use crate::os::{OsScripts, has_scripts};
 use crate::steps::guest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, one_stage};
@@ -79,10 +80,12 @@ impl LogicalUnit for InstanceRename {
         name_check(self).check_arguments()
     }
 
+    /// A change of firewall rules locks their users by name, so the new name counts as a new user.
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         guest::find(state, &self.instance_name)?;
         let names = [&self.instance_name, &self.new_name];
-        Ok(one_stage(names.map(|name| (LockName::instance(name), LockMode::Exclusive))))
+        let instances = names.map(|name| (LockName::instance(name), LockMode::Exclusive));
+        Ok(one_stage(for_unknown_nics(state).into_iter().chain(instances)))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -138,6 +141,12 @@ impl LogicalUnit for InstanceRename {
         let script =
             scripts.iter().flat_map(|scripts| scripts.run_steps(OsScript::Rename, |step| step));
         steps.extend(script.map(Step::may_fail));
+        let mut kept = for_nics(&instance.nics);
+        kept.insert((LockName::bgl(), LockMode::Shared));
+        for name in [&instance.name, &self.new_name] {
+            kept.insert((LockName::instance(name), LockMode::Exclusive));
+        }
+        steps[0].keeps = Some(Vec::from_iter(kept));
         steps
     }
 

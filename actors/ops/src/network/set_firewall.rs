@@ -11,15 +11,22 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::NetworkSetFirewall;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use crate::firewall::{check_assignment, rollout};
-use crate::{LogicalUnit, one_stage};
+use crate::firewall::{check_assignment, locks, rollout};
+use crate::{LogicalUnit, first_stage, last_stage};
 
 impl LogicalUnit for NetworkSetFirewall {
     type Plan = Vec<Step>;
 
-    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let network = LockName::network(state.find_network(&self.network_name)?.uuid);
-        Ok(one_stage(rollout::locks().into_iter().chain([(network, LockMode::Exclusive)])))
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let network = state.find_network(&self.network_name)?.uuid;
+        if stage == 0 {
+            let rule_sets =
+                self.rule_sets.iter().map(|name| (LockName::rule_set(name), LockMode::Shared));
+            let rules = (LockName::network_rules(network), LockMode::Exclusive);
+            return Ok(first_stage(rule_sets.chain([rules])));
+        }
+        let users = locks::for_users(state, |nic| nic.network == Some(network));
+        Ok(last_stage(users.into_iter().chain([(LockName::network(network), LockMode::Exclusive)])))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {

@@ -4,6 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::metadata::NIC_PREFIX;
 use gantry_model::config::{Instance, OrNone};
 use gantry_model::errors::Fault;
+use gantry_model::ids::NetworkUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, IpChoice, NicRequest};
@@ -30,9 +31,14 @@ pub(crate) fn nic_request(state: &ClusterState, name: &InstanceName) -> Result<N
 
 /// Returns the lock of the communication network, if `is_needed` and the network exists.
 pub(crate) fn lock(state: &ClusterState, is_needed: bool) -> Option<(LockName, LockMode)> {
-    let name = state.cluster.as_ref()?.settings.communication_network.as_ref();
-    let network = state.find_network(name.filter(|_| is_needed)?).ok()?;
-    Some((LockName::network(network.uuid), LockMode::Exclusive))
+    let network = find_network(state).filter(|_| is_needed)?;
+    Some((LockName::network(network), LockMode::Exclusive))
+}
+
+/// Returns the communication network, if the cluster has one.
+pub(crate) fn find_network(state: &ClusterState) -> Option<NetworkUuid> {
+    let name = state.cluster.as_ref()?.settings.communication_network.as_ref()?;
+    state.find_network(name).ok().map(|network| network.uuid)
 }
 
 pub(crate) fn check_hypervisor(kind: HypervisorKind) -> Result<(), Fault> {

@@ -14,7 +14,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{FirmwareDisk, Instance, Nic, SnapshotState};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{InstanceClone, InstanceCreate};
 use gantry_model::rpc::calls::NodeCall;
@@ -23,6 +23,7 @@ use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
 use self::filling::Filling;
+use crate::firewall::locks::for_unknown_nics;
 use crate::instance::checks::nics::keep_locks;
 use crate::instance::snapshots::SnapshotPlan;
 use crate::steps::allocator::check_iallocator;
@@ -148,13 +149,13 @@ impl LogicalUnit for InstanceClone {
     /// The nodes and networks depend on the source, so that is locked first.
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         guest::find(state, &self.instance_name)?;
-        let names = [&self.instance_name, &self.new_name];
-        let first = first_stage(names.map(|name| (LockName::instance(name), LockMode::Exclusive)));
         if stage == 0 {
-            return Ok(first);
+            let names = [&self.instance_name, &self.new_name];
+            let instances = names.map(|name| (LockName::instance(name), LockMode::Exclusive));
+            return Ok(first_stage(for_unknown_nics(state).into_iter().chain(instances)));
         }
         let mut rest = request::build(self, state, &find_source(self, state)?)?.locks(1, state)?;
-        rest.changes.retain(|(name, _)| first.changes.iter().all(|(held, _)| held != name));
+        rest.changes.retain(|(name, _)| name.level > LockLevel::Instance);
         Ok(rest)
     }
 
