@@ -382,9 +382,13 @@ fn last_queries(
             return allocator_queries;
         }
     }
-    // Only the node can check the parameters of an external hypervisor.
-    let needs_check =
-        |plan: &Plan| (op.start && plan.may_start) || plan.spec.hvparams.provider().is_some();
+    // Only the node can check the parameters of an external hypervisor, and network limits. The
+    // limits of an export must not prevent an import that starts nothing.
+    let needs_check = |plan: &Plan| {
+        (op.start && plan.may_start)
+            || plan.spec.hvparams.provider().is_some()
+            || (plan.spec.limits.limits_network() && !is_import(op))
+    };
     let plan = build_plan(op, state, facts).ok().filter(needs_check);
     plan.map(|plan| (plan.node.uuid, can_run_query(&plan.spec))).into_iter().collect()
 }

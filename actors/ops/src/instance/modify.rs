@@ -395,8 +395,10 @@ fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Re
     devices::change_nics(op, state, facts, &mut plan)?;
     devices::keep_former_addresses(&mut plan);
     firewall::plan_changes(state, facts, &mut plan)?;
+    // The new parameters are checked against the new settings.
+    plan.new.settings = super::settings::with_changes(old.settings.clone(), op.settings.as_ref())?;
     values::plan_changes(op, cluster, &mut plan)?;
-    settings::plan_changes(op, &mut plan)?;
+    settings::plan_changes(op, cluster, &mut plan)?;
     plan.new.machine = plan.new.placed_machine(&cluster.hvparams_of(&plan.new));
     disks::restore_serials(state, &mut plan);
     plan.changed_by_os = values::changed_by_os(state, &plan);

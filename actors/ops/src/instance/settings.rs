@@ -9,7 +9,7 @@ use gantry_model::config::exports::{ExportConfig, section};
 use gantry_model::config::{DiskTemplate, Instance, InstanceSettings};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::InstanceCreate;
-use gantry_model::params::HypervisorKind;
+use gantry_model::params::{HvParams, HypervisorKind};
 
 use crate::{format_names, wrong_input, wrong_state};
 
@@ -59,6 +59,22 @@ pub(crate) fn check_supported(instance: &Instance) -> Result<(), Fault> {
         return Err(wrong_input(
             "settings: start_delay must be 0 without a start_order, because no instance is later",
         ));
+    }
+    Ok(())
+}
+
+/// Fails with `WrongInput` if the disks would bypass the instance's limits. `hvparams` are its
+/// effective parameters.
+pub(crate) fn check_disk_limits(instance: &Instance, hvparams: &HvParams) -> Result<(), Fault> {
+    if let HvParams::Kvm(kvm) = hvparams
+        && kvm.disk_type.is_passthrough()
+        && instance.settings.limits.limits_disks()
+    {
+        return Err(wrong_input(format!(
+            "disk_type {} bypasses disk limits; choose another type, or set each limit_disk \
+             setting to none",
+            kvm.disk_type
+        )));
     }
     Ok(())
 }

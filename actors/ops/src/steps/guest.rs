@@ -434,6 +434,7 @@ pub(crate) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     firmware::check(instance, &hvparams)?;
     super::cdrom::check_isos(cluster, &hvparams)?;
     super::parameters::check_modes(instance)?;
+    crate::instance::settings::check_disk_limits(instance, &hvparams)?;
     beparams.check_memory_range().map_err(|MemoryRangeError { minmem, maxmem }| {
         let text = format!(
             "beparams: minmem of {minmem} MiB exceeds maxmem of {maxmem} MiB; -B memory=SIZE sets \

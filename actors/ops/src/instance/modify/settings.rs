@@ -1,11 +1,11 @@
 //! Changes an instance's settings, and keeps the disks of a protected instance.
 
-use gantry_model::config::Instance;
+use gantry_model::config::{Cluster, Instance};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{DeviceAction, InstanceSetParams};
 
 use super::Plan;
-use crate::instance::settings::{check_supported, check_unprotected, with_changes};
+use crate::instance::settings::{check_disk_limits, check_supported, check_unprotected};
 
 /// The name under which the rate limits are touched, or wait for a restart.
 pub(super) const LIMITS: &str = "limits";
@@ -20,15 +20,20 @@ pub(super) fn check_protection(op: &InstanceSetParams, old: &Instance) -> Result
     Ok(())
 }
 
-/// Must follow a conversion, because the settings have to suit the new disk template.
-pub(super) fn plan_changes(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
-    plan.new.settings = with_changes(plan.old.settings.clone(), op.settings.as_ref())?;
+/// Reports and checks the new settings. Must follow the other changes, because the settings have to
+/// suit the new disk template and parameters.
+pub(super) fn plan_changes(
+    op: &InstanceSetParams,
+    cluster: &Cluster,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
     for (name, text) in op.settings.iter().flatten() {
         plan.report_change(name, text.replace('\n', " "));
     }
     // Repeating a limit sends it again, which repairs a change that failed or was not hotplugged.
     if op.settings.iter().flatten().any(|(name, _)| name.starts_with("limit_")) {
         plan.touched.push(LIMITS.to_owned());
+        check_disk_limits(&plan.new, &cluster.hvparams_of(&plan.new))?;
     }
     check_supported(&plan.new)
 }

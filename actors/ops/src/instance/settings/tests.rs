@@ -2,15 +2,17 @@
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::exports::ExportConfig;
-use gantry_model::opcodes::{InstanceRemove, OpCode};
+use gantry_model::opcodes::{InstanceCreate, InstanceRemove, OpCode};
+use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::facts::Fact;
 use serde_json::{Value, json};
 
 use crate::fixture::{Fixture, all_steps};
 use crate::samples::backups::with_repository;
 use crate::samples::disks::{convert, snapshot_op, with_snapshot, with_stopped};
-use crate::samples::exports::{export, import, with_running};
+use crate::samples::exports::{export, import, with_kvm, with_running};
 use crate::samples::model::{modify, op};
-use crate::samples::remove;
+use crate::samples::{diskless, remove};
 
 fn set(settings: Value) -> OpCode {
     let mut fields = json!({});
@@ -60,6 +62,40 @@ fn a_setting_that_would_be_ignored_is_refused() {
     file.run(schedule());
     let (_, message) = file.check_error(convert(DiskTemplate::Plain));
     assert!(message.contains("snapshot_schedule must be none"), "{message}");
+}
+
+fn create_stopped(limit: &str) -> InstanceCreate {
+    let settings = Some([(limit.to_owned(), "1M".to_owned())].into());
+    InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), start: false, settings, ..diskless() }
+}
+
+#[test]
+fn disk_limits_and_scsi_passthrough_exclude_each_other_even_with_force() {
+    let passthrough = json!({ "disk_type": "scsi-block" });
+    let assert_refused = |fixture: &Fixture, change: OpCode| {
+        let (_, message) = fixture.check_error(change);
+        assert!(message.contains("scsi-block bypasses disk limits"), "{message}");
+    };
+    let mut fixture = with_kvm();
+    let hvparams = serde_json::from_value(passthrough.clone()).expect("parameters");
+    let both = InstanceCreate { hvparams, ..create_stopped("limit_disk_read") };
+    assert_refused(&fixture, both.into());
+
+    fixture.run(create_stopped("limit_disk_read"));
+    assert_refused(&fixture, modify(json!({ "hvparams": passthrough, "force": true })));
+    let unlimited = json!({ "limit_disk_read": "none" });
+    fixture.run(modify(json!({ "hvparams": passthrough, "settings": unlimited })));
+    let limited = json!({ "limit_disk_write_iops": "100" });
+    assert_refused(&fixture, modify(json!({ "settings": limited, "force": true })));
+}
+
+#[test]
+fn the_node_checks_the_network_limits_of_an_instance_that_is_not_started() {
+    let mut fixture = with_kvm();
+    fixture.can_run = Fact::No { reason: "the guest has user mode networking".to_owned() };
+    let (_, message) = fixture.check_error(create_stopped("limit_net_in"));
+    assert!(message.contains("user mode networking"), "{message}");
+    fixture.run(create_stopped("limit_disk_read"));
 }
 
 #[test]
