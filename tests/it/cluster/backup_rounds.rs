@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_model::opcodes::{JobStatus, OpCode, OpRequest};
+use gantry_model::opcodes::{JobStatus, NewJob, OpCode, OpRequest};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster};
 use serde_json::{Value, json};
@@ -72,5 +72,30 @@ fn a_round_backs_up_each_tagged_instance_once_even_if_the_master_restarts() {
                 .values()
                 .all(|repository| repository.done_until.0 > now + 60_000_000)
         );
+    });
+}
+
+#[test]
+fn a_scheduled_prune_does_nothing_while_a_change_of_the_retention_waits_behind_it() {
+    let dir = tempfile::tempdir().expect("made");
+    simulate(async {
+        let cluster = SimCluster::new(1, 1).await;
+        let add = json!({
+            "OP_ID": "OP_REPOSITORY_SET", "name": "main", "place": dir.path(),
+            "secrets": { "key": "5e".repeat(32) }, "schedule": "@monthly", "keep_last": 1,
+        });
+        run(&cluster, add).await;
+        let prune_and_raise = [
+            json!({ "OP_ID": "OP_BACKUP_PRUNE", "scheduled": true }),
+            json!({ "OP_ID": "OP_REPOSITORY_SET", "name": "main", "keep_last": 5 }),
+        ];
+        let ops = prune_and_raise.map(|op| OpRequest::from_ganeti(&op).expect("an opcode"));
+        cluster.client().submit(vec![NewJob { ops: ops.into() }]).await.expect("an answer");
+        cluster.wait_until_idle().await;
+        let state = cluster.state();
+        let job = state.jobs.values().find(|job| job.ops.len() == 2).expect("accepted");
+        assert_eq!(job.status(), JobStatus::Success);
+        let log = format!("{:?}", job.ops[0].log);
+        assert!(!log.contains("Pruning"), "{log}");
     });
 }

@@ -197,7 +197,12 @@ impl Round {
             }
         }
         if n_running == 0 {
-            let op = BackupPrune { repository: name, instance_name: None, backups: Vec::new() };
+            let op = BackupPrune {
+                repository: name,
+                instance_name: None,
+                backups: Vec::new(),
+                scheduled: true,
+            };
             jobs.push(scheduled_job(op.into(), repository, self.due));
         }
         false

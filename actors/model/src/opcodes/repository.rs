@@ -100,5 +100,8 @@ opcode! {
         instance_name: Option<InstanceName>,
         /// Remove the backups with these ids instead.
         backups: Vec<String>,
+        /// Remove nothing if the repository has no schedule when the job runs, or if another job is
+        /// about to change its schedule or its rules.
+        scheduled: bool,
     }
 }

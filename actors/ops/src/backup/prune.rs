@@ -2,12 +2,12 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::backups::PruneSelection;
+use gantry_model::config::backups::{PruneSelection, Repository};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepRecord};
-use gantry_model::opcodes::BackupPrune;
+use gantry_model::opcodes::{BackupPrune, OpCode};
 use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
@@ -33,8 +33,21 @@ fn parse_selection(op: &BackupPrune) -> Result<PruneSelection, Fault> {
     }
 }
 
+/// Whether a job has yet to change the repository's schedule or retention rules. It may be waiting
+/// behind the prune, which would then remove backups that the new rules keep.
+fn has_pending_change(state: &ClusterState, repository: &Repository) -> bool {
+    let jobs = state.unfinished.iter().filter_map(|id| state.jobs.get(id));
+    jobs.flat_map(|job| &job.ops).filter(|op| !op.status.is_final()).any(|op| {
+        let OpCode::RepositorySet(change) = &op.input.op else { return false };
+        let rules = [change.keep_last, change.keep_daily, change.keep_weekly, change.keep_monthly];
+        let changes_rules = rules.iter().any(Option::is_some) || change.time_zone.is_some();
+        change.name == repository.name && (changes_rules || change.schedule.is_some())
+    })
+}
+
 impl LogicalUnit for BackupPrune {
-    type Plan = RepositoryTask;
+    /// `None` if a scheduled prune is no longer wanted.
+    type Plan = Option<RepositoryTask>;
     const UPDATES_CONFIG: bool = false;
 
     fn check_arguments(&self) -> Result<(), Fault> {
@@ -54,8 +67,13 @@ impl LogicalUnit for BackupPrune {
         Ok(vec![(master(state)?.uuid, query.into())])
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<RepositoryTask, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         let repository = find(state, self.repository.as_ref())?;
+        if self.scheduled
+            && (repository.schedule.is_none() || has_pending_change(state, repository))
+        {
+            return Ok(None);
+        }
         let selection = parse_selection(self)?;
         let query = TypedQuery::prune_preview(repository, selection.clone());
         let found = require_answer(facts, master(state)?, &query)?;
@@ -76,17 +94,17 @@ impl LogicalUnit for BackupPrune {
             format!("remove {} backup(s): {ids}", found.len())
         });
         let message = format!("Pruning repository {}", repository.name);
-        Ok(RepositoryTask::new(
+        Ok(Some(RepositoryTask::new(
             node,
             task_id,
             repository,
             BackupAction::Prune(selection),
             name,
             message,
-        ))
+        )))
     }
 
-    fn steps(&self, task: &RepositoryTask, done: &[StepRecord]) -> Vec<Step> {
-        task.steps(done)
+    fn steps(&self, plan: &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        plan.as_ref().map(|task| task.steps(done)).unwrap_or_default()
     }
 }

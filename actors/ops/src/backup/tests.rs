@@ -234,3 +234,14 @@ fn a_move_neither_releases_nor_removes_an_instance_that_has_changed() {
         assert!(error_message(&fixture, &op).contains("has changed"));
     }
 }
+
+#[test]
+fn a_scheduled_prune_runs_only_while_the_repository_has_a_schedule() {
+    let mut fixture = with_repository(Fixture::new());
+    let prune = |scheduled: bool| op("BACKUP_PRUNE", json!({ "scheduled": scheduled }));
+    for (schedule, runs) in [("@daily", true), ("none", false)] {
+        fixture.run(op("REPOSITORY_SET", json!({ "name": "main", "schedule": schedule })));
+        assert_eq!(!step_names(&fixture, &prune(true)).is_empty(), runs);
+        assert!(!step_names(&fixture, &prune(false)).is_empty());
+    }
+}

@@ -47,7 +47,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         .await?;
     }
     let backups = args.backups.iter().map(ToString::to_string).collect();
-    let op = BackupPrune { repository: args.of.repository, instance_name: args.instance, backups };
+    let op = BackupPrune {
+        repository: args.of.repository,
+        instance_name: args.instance,
+        backups,
+        scheduled: false,
+    };
     let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

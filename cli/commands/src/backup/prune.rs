@@ -35,8 +35,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         )
         .await?;
     }
-    let op =
-        BackupPrune { repository: args.of.repository, instance_name: None, backups: Vec::new() };
+    let op = BackupPrune {
+        repository: args.of.repository,
+        instance_name: None,
+        backups: Vec::new(),
+        scheduled: false,
+    };
     let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }
