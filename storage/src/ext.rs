@@ -75,7 +75,11 @@ struct AttachOutput {
 /// The reason why a provider cannot be used.
 #[derive(Debug, thiserror::Error)]
 enum ProviderError {
-    #[error("there is no storage provider {name} in {}", join_paths(search_path))]
+    #[error(
+        "there is no storage provider {name} in {}; install its scripts there, or, in a program \
+         that embeds Gantry, register it with `with_storage_provider`",
+        join_paths(search_path)
+    )]
     NotFound { name: String, search_path: Vec<PathBuf> },
     #[error("storage provider {name} lacks {}", file.display())]
     MissingFile { name: String, file: PathBuf },

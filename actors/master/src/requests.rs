@@ -227,7 +227,7 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
     Err(Fault::new(FaultCode::EnvironmentError, text))
 }
 
-/// Checks that a node may become the master. The error message is the same as in Ganeti.
+/// Checks that a node may become the master. With other candidates, the error is Ganeti's.
 fn check_may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
     if state.may_lead(node, &MembershipRequests::default()) {
         return Ok(());
@@ -239,10 +239,15 @@ fn check_may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
         Some(**node) != state.master && state.may_lead(**node, &MembershipRequests::default())
     });
     let names: Vec<&str> = candidates.map(|(name, _)| name.as_str()).collect();
+    let advice = if names.is_empty() {
+        "No other node can take over now; `gnt-node modify --master-candidate yes` promotes one."
+            .to_owned()
+    } else {
+        format!("Current list of master candidates is:\n{}", names.join("\n"))
+    };
     let text = format!(
         "This node is not among the nodes marked as master candidates. Only these nodes can \
-         become masters. Current list of master candidates is:\n{}",
-        names.join("\n")
+         become masters. {advice}"
     );
     Err(Fault::new(FaultCode::WrongState, text))
 }

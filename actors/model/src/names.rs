@@ -36,9 +36,11 @@ pub fn is_device_name(text: &str) -> bool {
 /// Maximum number of names in a message. More would bury the advice that follows.
 const LISTED_NAMES_MAX: usize = 20;
 
-/// Joins names for a message, in the given order: the first few, and the number of the others.
+/// Joins names for a message, sorted: the first few, and the number of the others.
 #[must_use]
-pub fn join_names(names: impl IntoIterator<Item = impl ToString>) -> String {
+pub fn join_names(names: impl IntoIterator<Item = impl Ord + ToString>) -> String {
+    let mut names = Vec::from_iter(names);
+    names.sort_unstable();
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     match names.split_at(names.len().min(LISTED_NAMES_MAX)) {
         (listed, []) => listed.join(", "),
@@ -208,8 +210,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_list_of_names_is_truncated() {
-        assert_eq!(join_names(["b", "a"]), "b, a");
+    fn a_long_list_of_names_is_sorted_and_truncated() {
+        assert_eq!(join_names(["b", "a"]), "a, b");
         assert!(join_names(1..=22).ends_with("19, 20 and 2 more"));
     }
 

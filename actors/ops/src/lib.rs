@@ -405,10 +405,9 @@ fn wrong_state(message: impl ToString) -> Fault {
     Fault::new(FaultCode::WrongState, message.to_string())
 }
 
-/// Formats names as a sorted, truncated list for a message. Returns `None` if there are none.
+/// Calls [`gantry_model::names::join_names`] for a list that may be empty, which gives `None`.
 pub fn format_names(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
-    let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
-    names.sort_unstable();
+    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     (!names.is_empty()).then(|| gantry_model::names::join_names(&names))
 }
 

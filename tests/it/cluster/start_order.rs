@@ -1,4 +1,4 @@
-//! Tests that instances start in their start order, whoever starts them.
+//! Tests that the watcher and the power workflow follow the start order of instances.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::jobs::JobRecord;

@@ -92,7 +92,32 @@ pub enum SettingError {
     Unknown { name: String, known: String },
     /// The error omits the value, which may contain control characters.
     #[error("{name} must be {expected}")]
-    Invalid { name: String, expected: String },
+    Invalid { name: String, expected: AllowedValues },
+}
+
+/// The values that a setting can have. The text follows the words "must be".
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AllowedValues {
+    #[error("yes or no")]
+    Flag,
+    #[error("at most {NOTES_BYTES_MAX} bytes long, with no control characters except line feeds")]
+    Notes,
+    #[error("a number from {min} to {max}")]
+    Number { min: u32, max: u32 },
+    #[error("a schedule or none: {0}")]
+    Schedule(ScheduleError),
+    #[error("a known time zone: {0}")]
+    TimeZone(UnknownTimeZone),
+    #[error("like last=3,daily=7,weekly=4,monthly=6, with a sum from 1 to {KEPT_SNAPSHOTS_MAX}")]
+    Retention,
+    #[error(
+        "from {} to {} bytes per second, such as 20M, or none",
+        format_bytes(*BYTE_RATES.start()),
+        format_bytes(*BYTE_RATES.end())
+    )]
+    ByteRate,
+    #[error("up to {} requests per second, or none", REQUEST_RATES.end())]
+    RequestRate,
 }
 
 impl InstanceSettings {
@@ -145,8 +170,7 @@ impl InstanceSettings {
         ]
     }
 
-    /// The error describes the allowed values, as do those of the parsers below.
-    fn set_known(&mut self, name: &str, text: &str) -> Result<(), String> {
+    fn set_known(&mut self, name: &str, text: &str) -> Result<(), AllowedValues> {
         match name {
             "protected" => self.protected = parse_flag(text)?,
             "notes" => self.notes = parse_notes(text)?,
@@ -155,13 +179,13 @@ impl InstanceSettings {
             "start_delay" => self.start.delay_s = parse_number(text, &START_DELAYS_S)?,
             "snapshot_schedule" if text == "none" => self.snapshots.schedule = None,
             "snapshot_schedule" => {
-                let expected = |error: ScheduleError| format!("a schedule or none: {error}");
-                self.snapshots.schedule = Some(text.parse::<Schedule>().map_err(expected)?);
+                let schedule = text.parse::<Schedule>().map_err(AllowedValues::Schedule)?;
+                self.snapshots.schedule = Some(schedule);
             }
             "snapshot_keep" => self.snapshots.keep = parse_retention(text)?,
             "snapshot_time_zone" => {
-                let expected = |error: UnknownTimeZone| format!("a known time zone: {error}");
-                self.snapshots.time_zone = text.parse::<TimeZoneName>().map_err(expected)?;
+                self.snapshots.time_zone =
+                    text.parse::<TimeZoneName>().map_err(AllowedValues::TimeZone)?;
             }
             "limit_disk_read" => self.limits.disk_read_bytes = parse_byte_rate(text)?,
             "limit_disk_write" => self.limits.disk_write_bytes = parse_byte_rate(text)?,
@@ -175,66 +199,56 @@ impl InstanceSettings {
     }
 }
 
-fn parse_flag(text: &str) -> Result<bool, String> {
+fn parse_flag(text: &str) -> Result<bool, AllowedValues> {
     match text {
         "yes" | "true" => Ok(true),
         "no" | "false" => Ok(false),
-        _ => Err("yes or no".to_owned()),
+        _ => Err(AllowedValues::Flag),
     }
 }
 
 /// Refuses what could control a terminal, or change the direction of the text around the notes.
-fn parse_notes(text: &str) -> Result<String, String> {
+fn parse_notes(text: &str) -> Result<String, AllowedValues> {
     let is_unsafe = |c: char| {
         (c.is_control() && c != '\n')
             || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
     if text.len() > NOTES_BYTES_MAX || text.contains(is_unsafe) {
-        return Err(format!(
-            "at most {NOTES_BYTES_MAX} bytes long, with no control characters except line feeds"
-        ));
+        return Err(AllowedValues::Notes);
     }
     Ok(text.to_owned())
 }
 
-fn parse_number(text: &str, range: &RangeInclusive<u32>) -> Result<u32, String> {
+fn parse_number(text: &str, range: &RangeInclusive<u32>) -> Result<u32, AllowedValues> {
     let number = text.parse::<u32>().ok().filter(|number| range.contains(number));
-    number.ok_or_else(|| format!("a number from {} to {}", range.start(), range.end()))
+    number.ok_or(AllowedValues::Number { min: *range.start(), max: *range.end() })
 }
 
-fn parse_byte_rate(text: &str) -> Result<u64, String> {
+fn parse_byte_rate(text: &str) -> Result<u64, AllowedValues> {
     let rate = if text == "none" { Some(0) } else { parse_bytes(text) };
-    rate.filter(|rate| *rate == 0 || BYTE_RATES.contains(rate)).ok_or_else(|| {
-        let lowest = format_bytes(*BYTE_RATES.start());
-        let highest = format_bytes(*BYTE_RATES.end());
-        format!("from {lowest} to {highest} bytes per second, such as 20M, or none")
-    })
+    rate.filter(|rate| *rate == 0 || BYTE_RATES.contains(rate)).ok_or(AllowedValues::ByteRate)
 }
 
-fn parse_request_rate(text: &str) -> Result<u64, String> {
+fn parse_request_rate(text: &str) -> Result<u64, AllowedValues> {
     let rate = if text == "none" { Some(0) } else { text.parse::<u64>().ok() };
-    rate.filter(|rate| *rate == 0 || REQUEST_RATES.contains(rate))
-        .ok_or_else(|| format!("up to {} requests per second, or none", REQUEST_RATES.end()))
+    rate.filter(|rate| *rate == 0 || REQUEST_RATES.contains(rate)).ok_or(AllowedValues::RequestRate)
 }
 
-fn parse_retention(text: &str) -> Result<Retention, String> {
-    let expected = || {
-        format!("like last=3,daily=7,weekly=4,monthly=6, with a sum from 1 to {KEPT_SNAPSHOTS_MAX}")
-    };
+fn parse_retention(text: &str) -> Result<Retention, AllowedValues> {
     let mut keep = Retention::default();
     for rule in text.split(',') {
-        let (period, count) = rule.split_once('=').ok_or_else(expected)?;
-        let count = u32::from(count.parse::<u8>().map_err(|_| expected())?);
+        let (period, count) = rule.split_once('=').ok_or(AllowedValues::Retention)?;
+        let count = u32::from(count.parse::<u8>().map_err(|_| AllowedValues::Retention)?);
         match period {
             "last" => keep.last = count,
             "daily" => keep.daily = count,
             "weekly" => keep.weekly = count,
             "monthly" => keep.monthly = count,
-            _ => return Err(expected()),
+            _ => return Err(AllowedValues::Retention),
         }
     }
     let sum = keep.last + keep.daily + keep.weekly + keep.monthly;
-    if (1..=KEPT_SNAPSHOTS_MAX).contains(&sum) { Ok(keep) } else { Err(expected()) }
+    if (1..=KEPT_SNAPSHOTS_MAX).contains(&sum) { Ok(keep) } else { Err(AllowedValues::Retention) }
 }
 
 fn format_retention(keep: Retention) -> String {

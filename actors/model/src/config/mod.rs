@@ -43,7 +43,9 @@ pub use disk::{
 };
 pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
 pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};
-pub use instance_settings::{InstanceSettings, SettingError, SnapshotPolicy, StartOrder};
+pub use instance_settings::{
+    AllowedValues, InstanceSettings, SettingError, SnapshotPolicy, StartOrder,
+};
 pub use master_ip::{InvalidMasterIp, MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings};
 pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};
 pub use network_options::{NetworkOptions, ROUTED_GATEWAY, ROUTED_GATEWAY6};

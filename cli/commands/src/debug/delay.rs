@@ -16,7 +16,7 @@ use gantry_model::units::Millis;
 /// Example: gantry debug delay -n node1.example 2.5
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Number of seconds; fractions down to milliseconds are allowed
+    /// Number of seconds, at least 0.001; fractions down to milliseconds are allowed
     #[arg(value_name = "SECONDS", value_parser = parse_seconds)]
     duration: Millis,
     /// Do not wait on the master, only on the nodes given

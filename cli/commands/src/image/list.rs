@@ -14,8 +14,8 @@ use serde_json::json;
 
 /// List the images, and the nodes that have a copy
 ///
-/// The size is that of the smallest disk that holds the image. The type is iso, disk, or the
-/// firmware of a template. Other fields: sha256 (of the raw disk), ctime and uuid.
+/// Size is the minimum size of a disk for the image. Type is iso or disk; for a template, it shows
+/// the firmware instead. Other fields: sha256 (of the raw disk), ctime and uuid.
 ///
 /// Example: gantry image list
 #[derive(Clone, Debug, clap::Args)]

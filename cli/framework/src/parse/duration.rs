@@ -7,6 +7,7 @@ use super::ParseError;
 const EXPECTED: &str = "a time such as 90, 90s, 5m, 2h, 1d or 1w";
 const EXPECTED_DURATION_LIMIT: &str = "at most 5200w";
 const EXPECTED_FRACTION: &str = "a number of seconds such as 10 or 0.001";
+const EXPECTED_POSITIVE: &str = "at least 0.001 seconds";
 const EXPECTED_SECONDS_LIMIT: &str = "at most 3144960000 (5200 weeks)";
 
 /// The longest accepted duration: 5,200 weeks, or about a hundred years. That is long enough to
@@ -69,7 +70,7 @@ pub fn parse_seconds(text: &str) -> Result<Millis, ParseError> {
     }
     let padded = millis.to_owned() + &"0".repeat(end - millis.len());
     match padded.parse().map(Millis) {
-        Ok(Millis(0)) => Err(invalid()),
+        Ok(Millis(0)) => Err(ParseError::new("duration", text, EXPECTED_POSITIVE)),
         Ok(time) if time <= DURATION_MAX => Ok(time),
         _ if millis.is_empty() => Err(invalid()),
         // The text is all digits, so the number must be too large.
