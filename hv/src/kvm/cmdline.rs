@@ -199,8 +199,8 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         let address = controller_address(spec, Controller::Watchdog);
         command = command.args(["-device", &format!("i6300esb,id=watchdog0{address}")]);
     }
-    // These get the first free slots, so they must follow all devices with a stored address.
-    command = cloud_init_seed::with_seed(with_spice_agent(command, params), plan);
+    // These may get the first free slots, so they must follow all devices with a stored address.
+    command = cloud_init_seed::with_seed(with_spice_agent(command, plan), plan);
     command.args(shell_words::split(&params.kvm_extra).unwrap_or_default())
 }
 

@@ -6,6 +6,7 @@
 mod placement;
 #[cfg(test)]
 mod tests;
+mod topology;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +14,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use self::placement::{Buses, DISK_SLOTS_END, NIC_SLOTS};
+pub use self::placement::{Buses, DISK_SLOTS_END, NIC_SLOTS, Q35_USB_SLOT};
+pub use self::topology::{Bridge, BridgeModel, InvalidMachine};
 use crate::config::{Disk, Instance};
 use crate::ids::{DiskUuid, InstanceUuid, NicUuid};
 use crate::params::HvParams;
@@ -85,11 +87,13 @@ impl Identity {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Board {
-    /// QEMU gives a controller that is not listed the first free slot.
+    /// QEMU gives a controller that is not listed the first free slot. Where that could be the slot
+    /// of another device, [`Machine::place`] lists them all, including those that the guest lacks.
     pub controllers: BTreeMap<Controller, PciAddress>,
-    /// The PCIe root ports of a q35 machine. Without any, its disks and NICs are on one PCI bridge.
+    /// The PCI bridges, in the order in which QEMU creates them. Without any, the disks and NICs of
+    /// a q35 machine are on one bridge that Gantry adds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub root_ports: Vec<RootPort>,
+    pub bridges: Vec<Bridge>,
     /// A USB controller that is present even without USB devices. With `None`, the chipset's is
     /// added if a device needs it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -101,6 +105,20 @@ pub struct Board {
     /// Whether the memory has exactly the configured size even under emulation.
     #[serde(skip_serializing_if = "is_default")]
     pub has_exact_memory: bool,
+    /// Whether the sound card `hda` is the ICH9 model, which virt-install chooses for q35.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_ich9_sound: bool,
+    /// Whether SPICE's agent uses [`Controller::Serial`] too, as with libvirt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_shared_serial_bus: bool,
+}
+
+impl Board {
+    /// Whether USB devices use the controller of the chipset.
+    #[must_use]
+    pub fn has_chipset_usb(&self) -> bool {
+        matches!(self.usb, None | Some(UsbModel::Chipset))
+    }
 }
 
 /// A PCI device of which a machine has at most one.
@@ -114,12 +132,34 @@ pub enum Controller {
     Rng,
     /// The controller of SCSI disks and CD drives.
     Scsi,
+    /// The controller of cloud-init's seed.
+    Seed,
     /// The serial bus of the guest agent.
     Serial,
+    /// The PCI sound card.
+    Sound,
+    /// The serial bus of SPICE's agent, unless [`Board::has_shared_serial_bus`].
+    SpiceSerial,
     /// The controller that [`Board::usb`] selects, unless it is the chipset's.
     Usb,
     /// The watchdog.
     Watchdog,
+}
+
+impl fmt::Display for Controller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Balloon => "balloon",
+            Self::Rng => "rng",
+            Self::Scsi => "scsi",
+            Self::Seed => "seed",
+            Self::Serial => "serial",
+            Self::Sound => "sound",
+            Self::SpiceSerial => "spice_serial",
+            Self::Usb => "usb",
+            Self::Watchdog => "watchdog",
+        })
+    }
 }
 
 /// A kind of USB controller.
@@ -136,30 +176,32 @@ pub enum UsbModel {
     Xhci,
 }
 
-/// The address of a PCIe root port on the root bus.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RootPort {
-    pub slot: u8,
-    pub function: u8,
-}
-
 /// Where a PCI device is plugged in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum PciAddress {
-    /// A slot of the root bus, or of the bridge for disks and NICs if there is one.
+    /// A slot of the root bus, or of the bridge that Gantry adds for disks and NICs on q35.
     Slot(u8),
-    /// Behind the root port with this index in [`Board::root_ports`].
-    Port(u8),
+    /// A slot behind one of [`Board::bridges`], whose buses count from 1.
+    Bridged { bus: u8, slot: u8 },
+}
+
+impl PciAddress {
+    /// The slot on its bus.
+    #[must_use]
+    pub fn slot(self) -> u8 {
+        match self {
+            Self::Slot(slot) | Self::Bridged { slot, .. } => slot,
+        }
+    }
 }
 
 impl fmt::Display for PciAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Slot(slot) => write!(f, "slot {slot}"),
-            Self::Port(port) => write!(f, "root port {port}"),
+            Self::Bridged { bus, slot } => write!(f, "bus {bus} slot {slot}"),
         }
     }
 }

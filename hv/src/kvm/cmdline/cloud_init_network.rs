@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use gantry_model::config::machine::{Attachment, PciAddress};
+use gantry_model::config::machine::{Attachment, Board, PciAddress};
 use gantry_model::config::{
     Address, GuestSpec, Nic, NicMode, ROUTED_GATEWAY, ROUTED_GATEWAY6, Subnet,
 };
@@ -45,7 +45,8 @@ pub(super) fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
             None => subnets.push(json!({ "type": dynamic_type(index, network) })),
         }
         let stored = spec.machine.devices.nics.get(&nic.uuid);
-        let name = stored.map_or(format!("eth{index}"), |stored| nic_name(stored.attachment));
+        let board = &spec.machine.board;
+        let name = stored.map_or(format!("eth{index}"), |nic| nic_name(board, nic.attachment));
         let mut interface =
             json!({ "type": "physical", "name": name, "mac_address": nic.mac, "subnets": subnets });
         if let Some(mtu) = nic.mtu {
@@ -62,11 +63,14 @@ pub(super) fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
 
 /// Returns the name that udev gives a NIC at this address. Version 1 requires a name, and
 /// cloud-init applies it at every boot, so any other would rename a NIC that was hot-plugged.
-fn nic_name(attachment: Attachment) -> String {
+fn nic_name(board: &Board, attachment: Attachment) -> String {
     match attachment.pci {
+        // Only slots with hotplug have the numbers that `ens` needs.
+        Some(PciAddress::Slot(slot)) if board.has_q35_bridges() => format!("enp0s{slot}"),
         Some(PciAddress::Slot(slot)) => format!("ens{slot}"),
-        // The firmware numbers the buses behind the root ports from 1.
-        Some(PciAddress::Port(port)) => format!("enp{}s0", u32::from(port) + 1),
+        Some(PciAddress::Bridged { bus, slot }) => {
+            format!("enp{}s{slot}", board.guest_bus_number(bus))
+        }
         None => format!("eth{}", attachment.position),
     }
 }

@@ -9,9 +9,11 @@ use fatfs::{FileSystem, FormatVolumeOptions, FsOptions};
 use gantry_host::Command;
 use gantry_model::config::GuestSpec;
 use gantry_model::config::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
+use gantry_model::config::machine::Controller;
 use serde_json::json;
 
 use super::cloud_init_network::network_config;
+use super::machine::controller_address;
 use super::{LaunchPlan, escape_commas};
 
 /// The size of the image. It is fixed, because a migration cannot change it, and it allows for JSON
@@ -28,10 +30,11 @@ pub(crate) fn with_seed(command: Command, plan: &LaunchPlan<'_>) -> Command {
         return command;
     }
     let file = escape_commas(&plan.dir.seed_file().to_string_lossy());
+    let address = controller_address(plan.spec, Controller::Seed);
     command
         .arg("-drive")
         .arg(format!("if=none,id=seed,media=cdrom,readonly=on,format=raw,file={file}"))
-        .args(["-device", "virtio-scsi-pci,id=seed-bus,num_queues=1"])
+        .args(["-device", &format!("virtio-scsi-pci,id=seed-bus,num_queues=1{address}")])
         .args(["-device", "scsi-cd,bus=seed-bus.0,drive=seed"])
 }
 

@@ -9,7 +9,9 @@ use gantry_model::params::{
 };
 
 use super::firmware::{STORE_BYTES, is_firmware_store};
-use super::machine::{controller_address, device_address, has_bridge, placed_machine};
+use super::machine::{
+    Q35_BRIDGE_SLOT, controller_address, device_address, has_bridge, placed_machine,
+};
 use super::{DiskPath, LaunchPlan, device_id, escape_commas, invalid, is_q35};
 use crate::error::HvError;
 use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, CacheOptions, Discard};
@@ -17,9 +19,6 @@ use crate::kvm::qmp::to_json;
 
 /// The maximum number of disks of a guest, as in Ganeti.
 const DISKS_MAX: usize = 16;
-
-/// The PCI bridge for disks and NICs on q35, whose root bus has no hotplug.
-const Q35_BRIDGE: &str = "pcie-pci-bridge,id=pci.1,addr=0x1e";
 
 /// Returns the number of PCI slots for disks. NICs that overflow their own slots also use these.
 pub(crate) fn n_disk_slots(params: &KvmParams) -> usize {
@@ -55,6 +54,9 @@ const SOUND_CARDS: [(&str, &[&str]); 6] = [
     ("hda", &["intel-hda", "hda-duplex"]),
     ("sb16", &["sb16"]),
 ];
+
+/// The devices in [`SOUND_CARDS`] that need a PCI slot.
+const PCI_SOUND_CARDS: [&str; 3] = ["AC97", "ES1370", "intel-hda"];
 
 /// How the disks of a guest are attached to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +153,8 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
     let params = plan.params;
     let machine = placed_machine(plan.spec);
     if has_bridge(params, &machine.board) {
-        command = command.args(["-device", Q35_BRIDGE]);
+        let bridge = format!("pcie-pci-bridge,id=pci.1,addr={Q35_BRIDGE_SLOT:#x}");
+        command = command.args(["-device", &bridge]);
     }
     if params.disk_iothread {
         command = command.args(["-object", &format!("iothread,id={IOTHREAD_ID}")]);
@@ -180,7 +183,7 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
     if !params.floppy_image_path.is_empty() {
         command = with_floppy(command, params);
     }
-    with_sound(with_usb(command, params, &machine.board), params)
+    with_sound(with_usb(command, params, &machine.board), plan)
 }
 
 /// Adds the floppy drive. The default machine already has a controller, and a second one would hide
@@ -415,7 +418,14 @@ fn parse_sound_cards(params: &KvmParams) -> Result<Vec<&'static str>, HvError> {
     Ok(devices)
 }
 
-fn with_sound(mut command: Command, params: &KvmParams) -> Command {
+/// Returns how many of the guest's sound cards need a PCI slot.
+pub(super) fn n_pci_sound_cards(params: &KvmParams) -> usize {
+    let devices = parse_sound_cards(params).unwrap_or_default();
+    devices.into_iter().filter(|device| PCI_SOUND_CARDS.contains(device)).count()
+}
+
+fn with_sound(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let params = plan.params;
     let devices = parse_sound_cards(params).unwrap_or_default();
     if devices.is_empty() {
         return command;
@@ -425,7 +435,14 @@ fn with_sound(mut command: Command, params: &KvmParams) -> Command {
     command = command.args(["-audiodev", &format!("{driver},id=audio0")]);
     for device in devices {
         let audiodev = if device == "intel-hda" { "" } else { ",audiodev=audio0" };
-        command = command.args(["-device", &format!("{device}{audiodev}")]);
+        let is_ich9 = device == "intel-hda" && plan.spec.machine.board.has_ich9_sound;
+        let model = if is_ich9 { "ich9-intel-hda" } else { device };
+        let address = if PCI_SOUND_CARDS.contains(&device) {
+            controller_address(plan.spec, Controller::Sound)
+        } else {
+            String::new()
+        };
+        command = command.args(["-device", &format!("{model}{address}{audiodev}")]);
     }
     command
 }

@@ -4,10 +4,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use gantry_host::Command;
+use gantry_model::config::machine::Controller;
 use gantry_model::params::{
     GraphicsCard, KvmParams, SpiceImageCompression, SpiceStreamingVideo, SpiceWanCompression,
 };
 
+use super::machine::controller_address;
 use super::{LaunchPlan, escape_commas, invalid};
 use crate::error::HvError;
 use crate::kvm::qmp::machine::DisplayProtocol;
@@ -128,16 +130,24 @@ fn vnc_credentials(params: &KvmParams) -> String {
     format!("tls-creds-x509,id=vnctls0,endpoint=server,verify-peer={verify},dir={dir}")
 }
 
-/// Adds the channel of SPICE's agent.
-pub(crate) fn with_spice_agent(command: Command, params: &KvmParams) -> Command {
+/// Adds the channel of SPICE's agent. Call it after adding that of the guest agent.
+pub(crate) fn with_spice_agent(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let params = plan.params;
     if params.spice_bind.is_empty() || !params.spice_use_vdagent {
         return command;
     }
+    let is_shared = plan.spec.machine.board.has_shared_serial_bus;
+    let bus = if is_shared { "serial-bus0" } else { "spice-bus0" };
+    let has_bus = is_shared && params.use_guest_agent;
+    if !has_bus {
+        let controller = if is_shared { Controller::Serial } else { Controller::SpiceSerial };
+        let address = controller_address(plan.spec, controller);
+        command = command.args(["-device", &format!("virtio-serial-pci,id={bus}{address}")]);
+    }
     command
-        .args(["-device", "virtio-serial-pci,id=spice-bus0"])
         .args(["-chardev", "spicevmc,id=vdagent0,name=vdagent"])
         .arg("-device")
-        .arg("virtserialport,bus=spice-bus0.0,chardev=vdagent0,name=com.redhat.spice.0")
+        .arg(format!("virtserialport,bus={bus}.0,chardev=vdagent0,name=com.redhat.spice.0"))
 }
 
 fn with_spice(command: Command, params: &KvmParams, display: &Display) -> Command {

@@ -2,12 +2,15 @@
 //!
 //! A device that is neither a disk nor a NIC needs no address: QEMU gives it a free slot below
 //! those of the disks. Add it after the controllers, or it may take one of their slots. If it must
-//! keep its slot, make it a [`Controller`] and append [`controller_address`] to its option.
+//! keep its slot, make it a [`Controller`] and append [`controller_address`] to its option. On a
+//! foreign machine all controllers have an address; list a new one in `place_controllers`.
 
 use gantry_host::Command;
-use gantry_model::config::machine::{Board, Buses, Controller, Machine, PciAddress, UsbModel};
+use gantry_model::config::machine::{
+    Board, Bridge, BridgeModel, Buses, Controller, Machine, PciAddress, Q35_USB_SLOT, UsbModel,
+};
 use gantry_model::config::{GuestSpec, Volume};
-use gantry_model::params::{DiskType, HvParams, KvmParams};
+use gantry_model::params::{DiskType, GraphicsCard, HvParams, KvmParams};
 
 use super::firmware::is_firmware_store;
 use super::{LaunchPlan, devices, invalid, is_q35, netdev};
@@ -15,6 +18,15 @@ use crate::error::HvError;
 
 /// The position of the second IDE channel's first drive, where QEMU puts its default CD drive.
 const DEFAULT_CD_POSITION: u32 = 2;
+
+/// The slot of the ISA bridge and the IDE controller of `pc`.
+const PC_CHIPSET_SLOT: u8 = 1;
+
+/// The slot of the ISA bridge and the SATA controller of q35.
+const Q35_CHIPSET_SLOT: u8 = 31;
+
+/// The slot of the bridge that Gantry adds for disks and NICs on q35.
+pub(super) const Q35_BRIDGE_SLOT: u8 = 30;
 
 /// Returns the guest's machine with an entry for exactly its disks and NICs.
 ///
@@ -48,18 +60,33 @@ pub(crate) fn placed_machine(spec: &GuestSpec) -> Machine {
     machine
 }
 
-/// Checks that the board suits the machine type, and that every PCI device has an address.
+/// Checks that the machine can exist and suits the parameters, and that every PCI device has an
+/// address.
 pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError> {
-    if !spec.machine.board.root_ports.is_empty() && !is_q35(params) {
-        let accepted = "q35 or a version of it, because the machine has PCIe root ports";
-        return Err(invalid("machine_version", &params.machine_version, accepted));
-    }
+    spec.machine.validate().map_err(|error| HvError::Invalid {
+        field: "machine",
+        value: error.field,
+        reason: error.problem,
+    })?;
     let board = &spec.machine.board;
+    if !board.bridges.is_empty() && board.has_q35_bridges() != is_q35(params) {
+        let chipset = if board.has_q35_bridges() { "q35" } else { "pc" };
+        let accepted = format!("{chipset} or a version of it, because of the machine's bridges");
+        return Err(invalid("machine_version", &params.machine_version, &accepted));
+    }
     if board.usb == Some(UsbModel::Ich9) && !board.controllers.contains_key(&Controller::Usb) {
         return Err(invalid("USB controller", "ich9", "stored together with its PCI address"));
     }
     let buses = Buses::new(params);
-    let placed = placed_machine(spec).devices;
+    let machine = placed_machine(spec);
+    check_builtin_slots(&machine, params)?;
+    if machine.board.controllers.contains_key(&Controller::Sound)
+        && devices::n_pci_sound_cards(params) > 1
+    {
+        let accepted = "at most one PCI card, because the machine has one address for it";
+        return Err(invalid("soundhw", &params.soundhw, accepted));
+    }
+    let placed = machine.devices;
     let accepted = "lower, because the machine has no free PCI slot";
     if buses.has_pci_disks && placed.disks.values().any(|disk| disk.attachment.pci.is_none()) {
         return Err(invalid("number of disks", spec.disks.len(), accepted));
@@ -70,15 +97,45 @@ pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError>
     Ok(())
 }
 
-/// Whether the disks and NICs are on a PCI bridge. The root bus of q35 has no hotplug.
+/// Checks that no stored address is the slot of the chipset or the graphics card.
+fn check_builtin_slots(machine: &Machine, params: &KvmParams) -> Result<(), HvError> {
+    let board = &machine.board;
+    let mut used: Vec<PciAddress> = board.controllers.values().copied().collect();
+    used.extend(board.bridges.iter().map(|bridge| bridge.address));
+    let mut chipset_slots = vec![if is_q35(params) { Q35_CHIPSET_SLOT } else { PC_CHIPSET_SLOT }];
+    if is_q35(params) && board.has_chipset_usb() {
+        chipset_slots.push(Q35_USB_SLOT);
+    }
+    if has_bridge(params, board) {
+        chipset_slots.push(Q35_BRIDGE_SLOT);
+    } else {
+        used.extend(machine.devices.disks.values().filter_map(|disk| disk.attachment.pci));
+        used.extend(machine.devices.nics.values().filter_map(|nic| nic.attachment.pci));
+    }
+    let is_used = |slot: u8| used.contains(&PciAddress::Slot(slot));
+    if let Some(slot) = chipset_slots.into_iter().find(|slot| is_used(*slot)) {
+        let accepted = format!("another chipset, because the machine has a device in slot {slot}");
+        return Err(invalid("machine_version", &params.machine_version, &accepted));
+    }
+    // QEMU creates the card right after the chipset, in the first free slot.
+    let card_slot = if is_q35(params) { 1 } else { 2 };
+    let card = params.vga.unwrap_or(GraphicsCard::Std);
+    if card != GraphicsCard::None && is_used(card_slot) {
+        let accepted = format!("none, because the machine has another device in slot {card_slot}");
+        return Err(invalid("vga", card.as_str(), &accepted));
+    }
+    Ok(())
+}
+
+/// Whether the disks and NICs are on Gantry's bridge. The root bus of q35 has no hotplug.
 pub(crate) fn has_bridge(params: &KvmParams, board: &Board) -> bool {
-    is_q35(params) && board.root_ports.is_empty()
+    is_q35(params) && board.bridges.is_empty()
 }
 
 fn address_properties(address: Option<PciAddress>, slot_bus: &str) -> String {
     match address {
         Some(PciAddress::Slot(slot)) => format!("{slot_bus},addr={slot:#x}"),
-        Some(PciAddress::Port(port)) => format!(",bus=port{port},addr=0x0"),
+        Some(PciAddress::Bridged { bus, slot }) => format!(",bus=pci.{bus},addr={slot:#x}"),
         None => String::new(),
     }
 }
@@ -94,30 +151,37 @@ pub(crate) fn device_address(
 
 /// Like [`device_address`], for a controller. Empty if QEMU chooses its slot.
 pub(crate) fn controller_address(spec: &GuestSpec, controller: Controller) -> String {
-    address_properties(spec.machine.board.controllers.get(&controller).copied(), "")
+    address_properties(placed_machine(spec).board.controllers.get(&controller).copied(), "")
 }
 
 /// Adds the generation id and the devices of the board. Call it before adding any PCI device,
-/// because that may be behind a root port.
+/// because that may be behind a bridge.
 pub(crate) fn with_board(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let Machine { identity, board, .. } = &plan.spec.machine;
     // The guest finds this device through ACPI.
     if let Some(generation) = identity.generation.filter(|_| plan.params.acpi) {
         command = command.args(["-device", &format!("vmgenid,id=vmgenid0,guid={generation}")]);
     }
-    for (index, port) in board.root_ports.iter().enumerate() {
-        // libvirt numbers its ports like this.
-        let number = u32::from(port.slot) * 8 + u32::from(port.function);
-        let multifunction = if port.function == 0 { ",multifunction=on" } else { "" };
-        command = command.arg("-device").arg(format!(
-            "pcie-root-port,id=port{index},port={number},chassis={},addr={:#x}.{}{multifunction}",
-            index + 1,
-            port.slot,
-            port.function
-        ));
+    for (index, bridge) in board.bridges.iter().enumerate() {
+        command = command.args(["-device", &bridge_device(bridge, index + 1)]);
     }
     command = with_usb_controller(command, plan.spec);
     if board.has_default_devices { with_default_devices(command, plan) } else { command }
+}
+
+/// Returns the `-device` value for the bridge in front of `bus`.
+fn bridge_device(bridge: &Bridge, bus: usize) -> String {
+    let model = match bridge.model {
+        BridgeModel::RootPort { chassis, port } => {
+            format!("pcie-root-port,port={port},chassis={chassis}")
+        }
+        BridgeModel::PcieToPci => "pcie-pci-bridge".to_owned(),
+        BridgeModel::DmiToPci => "i82801b11-bridge".to_owned(),
+        BridgeModel::Pci { chassis } => format!("pci-bridge,chassis_nr={chassis}"),
+    };
+    let address = address_properties(Some(bridge.address), "");
+    let multifunction = if bridge.is_multifunction { ",multifunction=on" } else { "" };
+    format!("{model},id=pci.{bus}{address}.{}{multifunction}", bridge.function)
 }
 
 fn with_usb_controller(mut command: Command, spec: &GuestSpec) -> Command {

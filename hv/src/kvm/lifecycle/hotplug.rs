@@ -89,6 +89,21 @@ fn check_hotpluggable(record: &GuestRecord, device: DeviceId) -> Result<(), HvEr
     Err(HvError::NoHotplug { reason: reason.to_owned() })
 }
 
+/// Rejects adding or removing a device of `spec` whose bus has no hotplug.
+fn check_bus_has_hotplug(spec: &GuestSpec, device: DeviceId) -> Result<(), HvError> {
+    let machine = placed_machine(spec);
+    let address = match device {
+        DeviceId::Disk(id) => machine.devices.disks.get(&id).and_then(|disk| disk.attachment.pci),
+        DeviceId::Nic(id) => machine.devices.nics.get(&id).and_then(|nic| nic.attachment.pci),
+    };
+    match address {
+        Some(address) if !machine.board.has_hotplug_at(address) => {
+            Err(HvError::NoHotplug { reason: format!("in {address} of this machine") })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Returns the spec with explicit addresses for all devices, so that reordering cannot move them.
 pub(crate) fn with_fixed_positions(spec: &GuestSpec) -> GuestSpec {
     GuestSpec { machine: placed_machine(spec), ..spec.clone() }
@@ -142,6 +157,7 @@ fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<GuestSpec, HvErr
         }
     }
     check(&spec)?;
+    check_bus_has_hotplug(&spec, id)?;
     Ok(with_fixed_positions(&spec))
 }
 
@@ -309,6 +325,7 @@ impl KvmHypervisor {
             }
             if requested_at.is_none_or(|time| time.elapsed() >= UNPLUG_RETRY_INTERVAL) {
                 check_hotpluggable(&guest.record(), device)?;
+                check_bus_has_hotplug(spec, device)?;
                 // Some QEMU versions reject this while an earlier request is pending.
                 if let Err(error) = guest.execute(DeviceDel { id: &name }).await {
                     tracing::debug!(%error, name, "QEMU did not pass a request on to its guest");

@@ -5,10 +5,16 @@
 //! | below `kvm_pci_reservations` (12) | all other devices; QEMU or [`Board::controllers`] choose |
 //! | from there to 27 | virtio disks, and from the top downwards the fifth and later NICs |
 //! | 28 to 31 | the first four NICs |
+//!
+//! A q35 machine with [`Board::bridges`] uses those first, because its root bus has no hotplug.
 
 use std::collections::BTreeSet;
 
-use super::{Attachment, Board, DeviceLabel, DiskDevice, Machine, NicDevice, PciAddress};
+use super::topology::{LAST_SLOT, find_bridge};
+use super::{
+    Attachment, Board, Bridge, BridgeModel, Controller, DeviceLabel, DiskDevice, Machine,
+    NicDevice, PciAddress, UsbModel,
+};
 use crate::config::{DISKS_MAX, NICS_MAX};
 use crate::ids::{DiskUuid, NicUuid};
 use crate::params::{DiskType, KvmParams, NicType};
@@ -25,8 +31,11 @@ pub const DISK_SLOTS_END: u8 = 28;
 /// The PCI slots of the first NICs.
 pub const NIC_SLOTS: [u8; 4] = [28, 29, 30, 31];
 
-/// The last slot of a PCI bus. On the root bus of q35 it belongs to the chipset.
-const LAST_SLOT: u8 = 31;
+/// The slot of the USB controller in q35's chipset.
+pub const Q35_USB_SLOT: u8 = 29;
+
+/// The lowest slot that QEMU never gives to the graphics card.
+const FIRST_CONTROLLER_SLOT: u8 = 3;
 
 /// The addresses that a guest's parameters offer to its disks and NICs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +86,10 @@ impl Machine {
         for nic in &mut new_nics {
             nic.pci = nic.pci.filter(|address| buses.has_pci_nics && pci.claim(*address));
         }
+        let kept = new_disks.iter().chain(&new_nics).filter_map(|attachment| attachment.pci);
+        if needs_fixed_controllers(&self.board, kept) {
+            place_controllers(&mut self.board, &mut pci);
+        }
         for (id, mut attachment) in disks.iter().zip(new_disks) {
             if buses.has_pci_disks && attachment.pci.is_none() {
                 attachment.pci = pci.claim_free(usual_disk_slot(buses, attachment.position));
@@ -93,6 +106,44 @@ impl Machine {
             }
             let device = old.nics.get(id).copied().unwrap_or_default();
             self.devices.nics.insert(*id, NicDevice { attachment, ..device });
+        }
+    }
+}
+
+/// Whether QEMU must not choose any slot. It takes the lowest free one, which on a foreign machine
+/// may belong to a later device on the command line, or change when a disk or NIC is unplugged.
+fn needs_fixed_controllers(board: &Board, mut devices: impl Iterator<Item = PciAddress>) -> bool {
+    // These two are first on the command line, so no other device can take their slots.
+    let is_early =
+        |controller: &Controller| matches!(controller, Controller::Balloon | Controller::Scsi);
+    !board.bridges.is_empty()
+        || !board.controllers.keys().all(is_early)
+        || devices.any(|address| address.slot() < RESERVATIONS_MIN)
+}
+
+/// Gives each controller without an address a slot of the root bus. Those that the guest lacks get
+/// one too, because a parameter can add them for a single start.
+fn place_controllers(board: &mut Board, pci: &mut PciAddresses) {
+    let mut controllers = vec![
+        Controller::Balloon,
+        Controller::Rng,
+        Controller::Scsi,
+        Controller::Seed,
+        Controller::Serial,
+        Controller::Sound,
+        Controller::Watchdog,
+    ];
+    if !board.has_shared_serial_bus {
+        controllers.push(Controller::SpiceSerial);
+    }
+    if board.usb == Some(UsbModel::Xhci) {
+        controllers.push(Controller::Usb);
+    }
+    controllers.retain(|controller| !board.controllers.contains_key(controller));
+    for controller in controllers {
+        let mut slots = (FIRST_CONTROLLER_SLOT..DISK_SLOTS_END).map(PciAddress::Slot);
+        if let Some(address) = slots.find(|address| pci.taken.insert(*address)) {
+            board.controllers.insert(controller, address);
         }
     }
 }
@@ -137,19 +188,23 @@ fn usual_nic_slot(position: u32) -> Option<u8> {
 /// Tracks which PCI addresses of a machine are in use.
 struct PciAddresses {
     first_slot: u8,
-    n_ports: u8,
+    bridges: Vec<Bridge>,
+    has_root_hotplug: bool,
     taken: BTreeSet<PciAddress>,
 }
 
 impl PciAddresses {
     fn new(board: &Board, first_slot: u8) -> Self {
         let mut taken: BTreeSet<PciAddress> = board.controllers.values().copied().collect();
-        if !board.root_ports.is_empty() {
-            taken.extend(board.root_ports.iter().map(|port| PciAddress::Slot(port.slot)));
+        taken.extend(board.bridges.iter().map(|bridge| bridge.address));
+        let has_root_hotplug = !board.has_q35_bridges();
+        if board.has_q35_bridges() {
             taken.insert(PciAddress::Slot(LAST_SLOT));
+            if board.has_chipset_usb() {
+                taken.insert(PciAddress::Slot(Q35_USB_SLOT));
+            }
         }
-        let n_ports = u8::try_from(board.root_ports.len()).unwrap_or(u8::MAX);
-        Self { first_slot, n_ports, taken }
+        Self { first_slot, bridges: board.bridges.clone(), has_root_hotplug, taken }
     }
 
     /// Takes an address. Returns false if it does not exist, is reserved or is in use.
@@ -159,15 +214,28 @@ impl PciAddresses {
                 (FIRST_USABLE_SLOT..=LAST_SLOT).contains(&slot)
                     && !(RESERVATIONS_MIN..self.first_slot).contains(&slot)
             }
-            PciAddress::Port(port) => port < self.n_ports,
+            PciAddress::Bridged { bus, slot } => find_bridge(&self.bridges, bus)
+                .is_some_and(|bridge| bridge.model.slots().contains(&slot)),
         };
         is_usable && self.taken.insert(address)
     }
 
-    /// Takes a free address. Root ports come first, because the root bus of q35 has no hotplug.
+    /// Takes a free address, if possible one with hotplug. Root ports come before other bridges.
     fn claim_free(&mut self, usual_slot: Option<u8>) -> Option<PciAddress> {
+        let mut ports = Vec::new();
+        let mut bridged = Vec::new();
+        for (bus, bridge) in (1..=u8::MAX).zip(&self.bridges) {
+            let addresses = bridge.model.slots().map(|slot| PciAddress::Bridged { bus, slot });
+            match bridge.model {
+                BridgeModel::RootPort { .. } => ports.extend(addresses),
+                BridgeModel::PcieToPci | BridgeModel::Pci { .. } => bridged.extend(addresses),
+                BridgeModel::DmiToPci => {}
+            }
+        }
         let slots = usual_slot.into_iter().chain(self.first_slot..=LAST_SLOT);
-        let ports = (0..self.n_ports).map(PciAddress::Port);
-        ports.chain(slots.map(PciAddress::Slot)).find(|address| self.claim(*address))
+        let root: Vec<PciAddress> = slots.map(PciAddress::Slot).collect();
+        let groups =
+            if self.has_root_hotplug { [root, ports, bridged] } else { [ports, bridged, root] };
+        groups.into_iter().flatten().find(|address| self.claim(*address))
     }
 }

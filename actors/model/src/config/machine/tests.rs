@@ -1,6 +1,6 @@
 //! Tests of how disks and NICs get their addresses and keep them.
 
-use super::PciAddress::{Port, Slot};
+use super::PciAddress::{Bridged, Slot};
 use super::*;
 use crate::params::{DiskType, KvmParams};
 
@@ -69,7 +69,7 @@ fn more_reserved_slots_move_only_the_devices_in_them() {
 
 #[test]
 fn duplicate_and_impossible_addresses_are_replaced() {
-    for pci in [Slot(12), Slot(0), Slot(200), Port(0)] {
+    for pci in [Slot(12), Slot(0), Slot(200), Bridged { bus: 1, slot: 0 }] {
         let mut machine = placed(&[1, 2], &[]);
         let second = machine.devices.disks.get_mut(&disk(2)).expect("placed");
         second.attachment = Attachment { position: 0, pci: Some(pci), boots: true };
@@ -78,13 +78,122 @@ fn duplicate_and_impossible_addresses_are_replaced() {
     }
 }
 
+fn behind(bus: u8, slot: u8) -> PciAddress {
+    Bridged { bus, slot }
+}
+
+fn bridge(model: BridgeModel, address: PciAddress) -> Bridge {
+    Bridge { model, address, function: 0, is_multifunction: false }
+}
+
+/// A machine with root ports in slot 2, and these bridges after them.
+fn with_root_ports(n_ports: u8, others: &[Bridge]) -> Machine {
+    let mut machine = Machine::default();
+    for function in 0..n_ports {
+        let model = BridgeModel::RootPort { chassis: function + 1, port: 16 + function };
+        let port = Bridge { model, address: Slot(2), function, is_multifunction: function == 0 };
+        machine.board.bridges.push(port);
+    }
+    machine.board.bridges.extend(others);
+    machine
+}
+
 #[test]
 fn free_root_ports_are_used_first() {
-    let mut machine = Machine::default();
-    machine.board.root_ports = (0..3).map(|function| RootPort { slot: 2, function }).collect();
-    machine.board.controllers.insert(Controller::Balloon, Port(1));
+    let mut machine = with_root_ports(3, &[]);
+    machine.board.controllers.insert(Controller::Balloon, behind(2, 0));
+    place(&mut machine, &KvmParams::default(), &[1, 2], &[1, 2]);
+    // Slot 29 belongs to the chipset's USB controller.
+    assert_eq!(addresses(&machine), [behind(1, 0), behind(3, 0), Slot(28), Slot(12)]);
+    assert_eq!(machine.validate(), Ok(()));
+}
+
+#[test]
+fn q35_uses_its_other_bridges_with_hotplug_before_the_root_bus() {
+    let others =
+        [bridge(BridgeModel::DmiToPci, Slot(30)), bridge(BridgeModel::PcieToPci, behind(1, 0))];
+    let mut machine = with_root_ports(2, &others);
+    machine.board.controllers.insert(Controller::Watchdog, behind(4, 1));
     place(&mut machine, &KvmParams::default(), &[1, 2], &[1]);
-    assert_eq!(addresses(&machine), [Port(0), Port(2), Slot(28)]);
+    assert_eq!(addresses(&machine), [behind(2, 0), behind(4, 2), behind(4, 3)]);
+    let has_hotplug = |address| machine.board.has_hotplug_at(address);
+    let tried = [behind(2, 0), behind(4, 2), behind(3, 1), Slot(12)];
+    assert_eq!(tried.map(has_hotplug), [true, true, false, false]);
+}
+
+#[test]
+fn pc_uses_its_bridge_when_the_root_bus_is_full() {
+    let mut machine = with_root_ports(0, &[bridge(BridgeModel::Pci { chassis: 1 }, Slot(12))]);
+    let disks: Vec<u128> = (1..=16).collect();
+    place(&mut machine, &KvmParams::default(), &disks, &[1, 2, 3, 4]);
+    let addresses = addresses(&machine);
+    assert_eq!(addresses[0], Slot(13));
+    assert_eq!(addresses[19], behind(1, 1));
+}
+
+#[test]
+fn controllers_stay_when_a_nic_in_a_low_slot_is_removed() {
+    let mut machine = placed(&[], &[1]);
+    assert_eq!(machine.board, Board::default());
+    machine.devices.nics.get_mut(&nic(1)).expect("placed").attachment.pci = Some(Slot(3));
+    place(&mut machine, &KvmParams::default(), &[], &[1]);
+    let board = machine.board.clone();
+    assert_eq!(board.controllers[&Controller::Balloon], Slot(4));
+    place(&mut machine, &KvmParams::default(), &[], &[]);
+    assert_eq!(machine.board, board);
+}
+
+#[test]
+fn the_guest_counts_buses_depth_first() {
+    let others =
+        [bridge(BridgeModel::PcieToPci, behind(1, 0)), bridge(BridgeModel::DmiToPci, Slot(1))];
+    let board = with_root_ports(2, &others).board;
+    assert_eq!([1, 2, 3, 4].map(|bus| board.guest_bus_number(bus)), [2, 4, 3, 1]);
+}
+
+#[test]
+fn an_impossible_bridge_is_refused_with_its_field() {
+    let pci = BridgeModel::Pci { chassis: 1 };
+    let port = |chassis| BridgeModel::RootPort { chassis, port: 0 };
+    let cases = [
+        (bridge(pci, Slot(2)), "address: slot 2 is already used by board.bridges[0].address"),
+        (bridge(pci, Slot(0)), "address: slot 0 is not among"),
+        (bridge(pci, behind(1, 1)), "address: bus 1 slot 1 is not among"),
+        (bridge(pci, behind(0, 1)), "address: no earlier bridge provides bus 0"),
+        (bridge(pci, behind(9, 1)), "address: no earlier bridge provides bus 9"),
+        // Behind itself, and behind the last bridge, which is behind this one.
+        (bridge(pci, behind(3, 2)), "address: no earlier bridge provides bus 3"),
+        (bridge(pci, behind(4, 1)), "address: no earlier bridge provides bus 4"),
+        (bridge(port(9), behind(1, 0)), "address: a root port must be on the root bus"),
+        (bridge(port(2), Slot(3)), "model: another root port has chassis 2"),
+        (bridge(BridgeModel::Pci { chassis: 0 }, Slot(3)), "model: the chassis"),
+        (Bridge { function: 8, ..bridge(pci, Slot(2)) }, "function: it is above 7"),
+        (Bridge { function: 1, ..bridge(pci, Slot(3)) }, "function: its slot needs"),
+    ];
+    for (wrong, expected) in cases {
+        let mut machine = with_root_ports(2, &[wrong, bridge(pci, behind(3, 1))]);
+        let error = machine.validate().expect_err(expected).to_string();
+        assert!(error.starts_with(&format!("board.bridges[2].{expected}")), "{error}");
+        // The master places devices without validating the board again.
+        place(&mut machine, &KvmParams::default(), &[1, 2, 3], &[1]);
+    }
+    let too_many = with_root_ports(65, &[]);
+    assert_eq!(too_many.validate().expect_err("too many").field, "board.bridges");
+}
+
+#[test]
+fn a_device_on_a_used_or_missing_address_is_refused_with_its_field() {
+    let mut valid = with_root_ports(2, &[]);
+    place(&mut valid, &KvmParams::default(), &[1], &[1]);
+    let balloon = valid.board.controllers[&Controller::Balloon];
+    for address in [Slot(2), balloon, behind(1, 0), behind(2, 1), behind(3, 0)] {
+        let mut machine = valid.clone();
+        machine.devices.nics.get_mut(&nic(1)).expect("placed").attachment.pci = Some(address);
+        let field = machine.validate().expect_err("refused").field;
+        assert_eq!(field, format!("devices.nics.{}.attachment.pci", nic(1)));
+    }
+    valid.board.controllers.insert(Controller::SpiceSerial, balloon);
+    assert_eq!(valid.validate().expect_err("refused").field, "board.controllers.spice_serial");
 }
 
 #[test]

@@ -27,10 +27,6 @@ const GANETI_FIRST_SLOT: u8 = 12;
 const GANETI_SCSI_SLOTS: [(Controller, PciAddress); 2] =
     [(Controller::Scsi, PciAddress::Slot(3)), (Controller::Balloon, PciAddress::Slot(4))];
 
-/// Maximum number of root ports in an export. A guest has at most 28 devices for them, and a
-/// forged export could otherwise put thousands into the cluster's state.
-const ROOT_PORTS_MAX: usize = 64;
-
 /// Adds the machine of an instance, whose effective parameters are `hvparams`.
 pub(super) fn add_machine(config: &mut ExportConfig, instance: &Instance, hvparams: &HvParams) {
     let machine = instance.placed_machine(hvparams);
@@ -117,8 +113,8 @@ impl ImportedMachine {
 
     fn as_described(config: &ExportConfig) -> Result<Self, Fault> {
         let board: Option<Board> = read_json(config, "board")?;
-        if board.as_ref().is_some_and(|board| board.root_ports.len() > ROOT_PORTS_MAX) {
-            return Err(invalid_key("board", format!("more than {ROOT_PORTS_MAX} root ports")));
+        if let Some(board) = &board {
+            board.validate().map_err(|error| invalid_key("board", error))?;
         }
         let mut machine = Self { board, ..Self::default() };
         for index in 0..DISKS_MAX {

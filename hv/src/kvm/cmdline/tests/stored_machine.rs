@@ -1,11 +1,11 @@
 //! Tests of how a stored machine appears on the command line and in cloud-init's seed.
 
 use gantry_model::config::machine::{
-    Board, Controller, DeviceLabel, Identity, Machine, PciAddress, RootPort, UsbModel,
+    Board, Bridge, BridgeModel, Controller, DeviceLabel, Identity, Machine, PciAddress, UsbModel,
 };
 use gantry_model::config::{GuestSpec, Nic};
 use gantry_model::ids::NicUuid;
-use gantry_model::params::{DiskType, KvmParams};
+use gantry_model::params::{DiskType, GraphicsCard, KvmParams};
 use uuid::Uuid;
 
 use super::{assert_contains_all, check_error, command_line, nic, read_seed_file, spec};
@@ -85,27 +85,109 @@ fn a_machine_that_ganeti_has_started_can_be_expressed() {
     assert_contains_all(&command_line(&spec), &parts);
 }
 
+fn q35() -> KvmParams {
+    KvmParams { machine_version: "q35".into(), ..KvmParams::default() }
+}
+
+/// Five root ports in one slot, as libvirt numbers them.
+fn root_ports(slot: u8) -> Vec<Bridge> {
+    let port = |function: u8| Bridge {
+        model: BridgeModel::RootPort { chassis: function + 1, port: slot * 8 + function },
+        address: PciAddress::Slot(slot),
+        function,
+        is_multifunction: function == 0,
+    };
+    (0..5).map(port).collect()
+}
+
+fn bridge(model: BridgeModel, address: PciAddress) -> Bridge {
+    Bridge { model, address, function: 0, is_multifunction: false }
+}
+
 #[test]
 fn a_machine_with_root_ports_has_no_bridge_and_needs_q35() {
     let board = Board {
-        root_ports: (0..5).map(|function| RootPort { slot: 2, function }).collect(),
-        controllers: [(Controller::Balloon, PciAddress::Port(4))].into(),
+        bridges: root_ports(2),
+        controllers: [(Controller::Balloon, PciAddress::Bridged { bus: 5, slot: 0 })].into(),
         ..Board::default()
     };
-    let q35 = KvmParams { machine_version: "q35".into(), ..KvmParams::default() };
-    let mut spec = placed(q35, board.clone());
+    let mut spec = placed(q35(), board.clone());
     let line = command_line(&spec);
     let parts = [
-        "pcie-root-port,id=port0,port=16,chassis=1,addr=0x2.0,multifunction=on ",
-        "virtio-blk-pci,bus=port0,addr=0x0,",
-        "virtio-net-pci,bus=port2,addr=0x0,",
-        "id=balloon0,bus=port4,addr=0x0 ",
+        "pcie-root-port,port=16,chassis=1,id=pci.1,addr=0x2.0,multifunction=on ",
+        "virtio-blk-pci,bus=pci.1,addr=0x0,",
+        "virtio-net-pci,bus=pci.3,addr=0x0,",
+        "id=balloon0,bus=pci.5,addr=0x0 ",
     ];
     assert_contains_all(&line, &parts);
     assert!(!line.contains("pcie-pci-bridge"), "{line}");
     assert!(check_error(&placed(KvmParams::default(), board)).starts_with("machine_version"));
     spec.cloud_init = Some(Box::default());
     assert_contains_all(&read_seed_file(&spec, "network-config"), &[r#""name":"enp3s0""#]);
+}
+
+#[test]
+fn a_bridge_behind_a_root_port_shifts_the_names_of_later_nics() {
+    let mut bridges = root_ports(2);
+    bridges.push(bridge(BridgeModel::PcieToPci, PciAddress::Bridged { bus: 1, slot: 0 }));
+    let mut spec = placed(q35(), Board { bridges, ..Board::default() });
+    spec.cloud_init = Some(Box::default());
+    let parts = ["pcie-pci-bridge,id=pci.6,bus=pci.1,addr=0x0.0 ", "virtio-net-pci,bus=pci.4,"];
+    assert_contains_all(&command_line(&spec), &parts);
+    let names = [r#""name":"enp5s0""#, r#""name":"enp6s0""#];
+    assert_contains_all(&read_seed_file(&spec, "network-config"), &names);
+}
+
+#[test]
+fn qemu_chooses_no_slot_if_a_nic_is_among_the_controllers() {
+    let params = KvmParams { soundhw: "hda".into(), ..KvmParams::default() };
+    let mut spec = placed(params, Board::default());
+    spec.cloud_init = Some(Box::default());
+    let first = spec.machine.devices.nics.get_mut(&spec.nics[0].uuid).expect("placed");
+    first.attachment.pci = Some(PciAddress::Slot(3));
+    let parts = [
+        "virtio-net-pci,addr=0x3,",
+        "id=balloon0,addr=0x4 ",
+        "id=gantry-rng,addr=0x5 ",
+        "id=seed-bus,num_queues=1,addr=0x7 ",
+        " intel-hda,addr=0x9 ",
+    ];
+    assert_contains_all(&command_line(&spec), &parts);
+}
+
+#[test]
+fn the_agents_of_libvirt_share_one_controller() {
+    for use_guest_agent in [false, true] {
+        let params = KvmParams { use_guest_agent, spice_bind: "/run/x".into(), ..q35() };
+        let controllers = [(Controller::Serial, PciAddress::Slot(6))].into();
+        let board = Board { controllers, has_shared_serial_bus: true, ..Board::default() };
+        let line = command_line(&placed(params, board));
+        let parts = ["id=serial-bus0,addr=0x6 ", "bus=serial-bus0.0,chardev=vdagent0"];
+        assert_contains_all(&line, &parts);
+        assert_eq!(line.matches("virtio-serial-pci").count(), 1, "{line}");
+    }
+}
+
+#[test]
+fn a_machine_that_does_not_suit_the_parameters_is_refused() {
+    let with_bridges = |params, bridges| placed(params, Board { bridges, ..Board::default() });
+    let pci = |slot| vec![bridge(BridgeModel::Pci { chassis: 1 }, PciAddress::Slot(slot))];
+    let two_cards = KvmParams { soundhw: "ac97,hda".into(), ..q35() };
+    let cases = [
+        (with_bridges(q35(), pci(3)), "machine_version"),
+        (with_bridges(KvmParams::default(), pci(1)), "machine_version"),
+        (with_bridges(q35(), root_ports(31)), "machine_version"),
+        (with_bridges(KvmParams::default(), pci(2)), "vga"),
+        (with_bridges(q35(), root_ports(1)), "vga"),
+        (with_bridges(two_cards, root_ports(2)), "soundhw"),
+        (with_bridges(KvmParams::default(), pci(32)), "machine \"board.bridges[0].address\""),
+    ];
+    for (spec, field) in cases {
+        let error = check_error(&spec);
+        assert!(error.starts_with(field), "{error}");
+    }
+    let headless = KvmParams { vga: Some(GraphicsCard::None), ..q35() };
+    crate::kvm::cmdline::check(&with_bridges(headless, root_ports(1))).expect("accepted");
 }
 
 #[test]
