@@ -7,6 +7,7 @@ mod kvm;
 mod kvm_cdrom;
 mod kvm_conformance;
 mod kvm_fixture;
+mod kvm_foreign_machines;
 mod kvm_guest;
 mod kvm_isolation;
 mod kvm_machine;
