@@ -413,7 +413,10 @@ impl ClusterState {
             InstanceChange::Identity(identity) => instance.machine.identity = *identity,
             InstanceChange::Settings(settings) => instance.settings.clone_from(settings),
             InstanceChange::FormerAddresses(former) => instance.former_addresses.clone_from(former),
-            InstanceChange::Hardware(hardware) => set_hardware(instance, hardware.as_ref().clone()),
+            InstanceChange::Hardware(hardware) => {
+                instance.grants.record_changed_nics(&instance.nics, &hardware.nics);
+                set_hardware(instance, hardware.as_ref().clone());
+            }
             InstanceChange::Rename { name, disks } => {
                 instance.name = name.clone();
                 instance.disks = disks.clone();

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use gantry_model::config::Nic;
 use gantry_model::config::firewall::{NicFirewall, RULE_SETS_MAX, Rule};
+use gantry_model::config::running::Grants;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NetworkUuid;
 use gantry_model::names::RuleSetName;
 
 use super::ClusterState;
@@ -36,11 +38,46 @@ impl ClusterState {
     /// # Errors
     /// `UnknownEntity` if one of its rule sets does not exist.
     pub fn firewall_of(&self, nic: &Nic) -> Result<NicFirewall, Fault> {
+        let rules = self.join_rule_sets(self.rule_sets_of(nic))?;
+        Ok(NicFirewall { rules, ..nic.firewall.clone() })
+    }
+
+    /// Like [`Self::firewall_of`], but for the guest of the last start, which has `grants`. Its NIC
+    /// may still be in a former network.
+    ///
+    /// # Errors
+    /// `UnknownEntity` if one of its rule sets does not exist.
+    pub fn running_firewall_of(&self, grants: &Grants, nic: &Nic) -> Result<NicFirewall, Fault> {
+        let Some(former) = grants.before_pending_change(nic) else { return self.firewall_of(nic) };
+        let mut firewall = self.firewall_of(&former)?;
+        if let Some(last_rules) = former.firewall.rules {
+            firewall.rules.get_or_insert_default().extend(last_rules);
+        }
+        Ok(firewall)
+    }
+
+    /// Leaves the rules of a network that is being removed to the guests that are still in it.
+    pub(super) fn keep_rules_of_network(&mut self, uuid: NetworkUuid) -> Result<(), Fault> {
+        let Some(network) = self.networks.get(&uuid) else { return Ok(()) };
+        let rules = self.join_rule_sets(network.rule_sets.iter().collect())?;
+        let users =
+            self.instances.values().filter(|instance| instance.grants.has_former_nic_in(uuid));
+        let users: Vec<_> = users.map(|instance| instance.uuid).collect();
+        for user in users {
+            self.change_grants(user, |grants| {
+                grants.record_removed_network(uuid, rules.as_deref())
+            });
+        }
+        Ok(())
+    }
+
+    /// The rules of these sets in order, or `None` if there is no set.
+    fn join_rule_sets(&self, names: Vec<&RuleSetName>) -> Result<Option<Vec<Rule>>, Fault> {
         let mut rules: Option<Vec<Rule>> = None;
-        for name in self.rule_sets_of(nic) {
+        for name in names {
             rules.get_or_insert_default().extend_from_slice(self.find_rule_set(name)?);
         }
-        Ok(NicFirewall { rules, ..nic.firewall.clone() })
+        Ok(rules)
     }
 
     pub(super) fn set_rule_set(

@@ -40,13 +40,15 @@ impl ClusterState {
         let Some(instance) = self.instances.get(&uuid) else { return Vec::new() };
         let is_removed = |nic: &&Nic| hardware.nics.iter().all(|kept| kept.uuid != nic.uuid);
         // A NIC whose rules are unknown is left out, so its guest cannot migrate without them.
-        let with_rules =
-            |nic: &Nic| Some(Nic { firewall: self.firewall_of(nic).ok()?, ..nic.clone() });
+        let with_rules = |nic: &Nic| {
+            let firewall = self.running_firewall_of(&instance.grants, nic).ok()?;
+            Some(Nic { firewall, ..nic.clone() })
+        };
         instance.nics.iter().filter(is_removed).filter_map(with_rules).collect()
     }
 
     /// This changes nothing that users see, so the serial number and mtime stay the same.
-    fn change_grants(&mut self, uuid: InstanceUuid, change: impl FnOnce(&mut Grants)) {
+    pub(super) fn change_grants(&mut self, uuid: InstanceUuid, change: impl FnOnce(&mut Grants)) {
         if let Some(instance) = self.instances.get_mut(&uuid) {
             change(&mut Arc::make_mut(instance).grants);
         }

@@ -92,6 +92,7 @@ impl ClusterState {
     }
 
     pub(super) fn remove_network(&mut self, uuid: NetworkUuid) -> Result<(), Fault> {
+        self.keep_rules_of_network(uuid)?;
         let network = self.networks.remove(&uuid).ok_or_else(|| unknown_network(uuid))?;
         if self.groups_connected_to(uuid).next().is_some() || self.addresses.contains_key(&uuid) {
             return refuse(FaultCode::WrongState, format!("network {} is in use", network.name));

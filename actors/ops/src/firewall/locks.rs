@@ -56,6 +56,8 @@ pub(crate) fn for_nics(nics: &[Nic]) -> Locks {
 /// Locks the instances that have an affected NIC. The mode is exclusive, because a node gets all
 /// rules of a NIC at once: concurrent changes of two of its sets would undo each other.
 pub(crate) fn for_users(state: &ClusterState, is_affected: impl Fn(&Nic) -> bool) -> Locks {
-    let users = state.instances.values().filter(|instance| instance.nics.iter().any(&is_affected));
+    let users = state.instances.values().filter(|instance| {
+        instance.nics.iter().any(|nic| super::is_reached(instance, nic, &is_affected))
+    });
     users.map(|instance| (LockName::instance(&instance.name), LockMode::Exclusive)).collect()
 }

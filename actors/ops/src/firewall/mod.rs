@@ -90,6 +90,12 @@ pub(crate) fn check_assignment(
     Ok(())
 }
 
+/// Whether `is_affected` selects a NIC as it is configured, or as its guest still has it.
+fn is_reached(instance: &Instance, nic: &Nic, is_affected: &impl Fn(&Nic) -> bool) -> bool {
+    is_affected(nic)
+        || instance.grants.before_pending_change(nic).is_some_and(|former| is_affected(&former))
+}
+
 fn check_length(rules: &[Rule]) -> Result<(), Fault> {
     if rules.len() > RULES_MAX {
         return Err(wrong_input(format!("rules: a rule set can have at most {RULES_MAX} rules")));

@@ -15,6 +15,7 @@ use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::rpc::calls::NodeFirewall;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
+use super::is_reached;
 use crate::instance::checks::nics::with_nic_context;
 use crate::steps::guest;
 use crate::{log_entry, projection, require_answer};
@@ -55,7 +56,7 @@ pub(crate) fn queries(
 ) -> Vec<(NodeUuid, FactQuery)> {
     let mut nodes = BTreeSet::new();
     for instance in state.instances.values() {
-        if instance.nics.iter().any(&is_affected) {
+        if instance.nics.iter().any(|nic| is_reached(instance, nic, &is_affected)) {
             nodes.extend(nodes_of(instance));
         }
     }
@@ -78,7 +79,7 @@ pub(crate) fn plan(
     let mut updates: BTreeMap<NodeUuid, NodeUpdate> = BTreeMap::new();
     for instance in state.instances.values() {
         for (index, nic) in instance.nics.iter().enumerate() {
-            if !is_affected(nic) {
+            if !is_reached(instance, nic, &is_affected) {
                 continue;
             }
             let new = spec_nic(&after, guest::defaults(state, instance.primary)?, nic)?;
@@ -87,8 +88,8 @@ pub(crate) fn plan(
             })?;
             for node in nodes_of(instance) {
                 let update = updates.entry(node).or_default();
-                update.new.push(nic.uuid, new.firewall.clone());
-                update.old.push(nic.uuid, state.firewall_of(nic)?);
+                update.new.push(nic.uuid, after.running_firewall_of(&instance.grants, nic)?);
+                update.old.push(nic.uuid, state.running_firewall_of(&instance.grants, nic)?);
             }
         }
     }

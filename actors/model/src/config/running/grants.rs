@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::rules::{DISPLAY_PARAMS, has_display, may_differ};
 use super::settings::{Values, shorten};
+use crate::config::firewall::{AntiSpoof, Rule};
 use crate::config::{GuestSpec, Nic};
 use crate::ids::{NetworkUuid, NicUuid, RunEpoch};
 use crate::params::{CDROM_PARAMS, HvParams};
@@ -34,6 +35,20 @@ pub struct Grants {
     /// firewall settings, with the rules filled in.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     removed_nics: Vec<Nic>,
+    /// The configured NICs whose network or anti-spoofing has a pending change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former_nics: Vec<FormerNic>,
+}
+
+/// What decides the firewall of a NIC until it is plugged in again or the guest restarts.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct FormerNic {
+    uuid: NicUuid,
+    network: Option<NetworkUuid>,
+    antispoof: Option<AntiSpoof>,
+    /// The last rules of `network`, if it had rule sets and was removed.
+    last_rules: Option<Vec<Rule>>,
 }
 
 impl Grants {
@@ -48,6 +63,7 @@ impl Grants {
         if self.epoch < Some(spec.epoch) {
             self.digests.clear();
             self.removed_nics.clear();
+            self.former_nics.clear();
         }
         self.record_spec(spec);
     }
@@ -76,6 +92,8 @@ impl Grants {
     pub fn record_hotplug(&mut self, change: &Hotplug) {
         match change {
             Hotplug::AddNic { nic, variables, .. } => {
+                // A NIC is only plugged in again after the guest has released it.
+                self.former_nics.retain(|former| former.uuid != nic.uuid);
                 self.add_nic(nic);
                 if let Some(network) = nic.network {
                     self.add(network_digest(network, variables));
@@ -107,6 +125,65 @@ impl Grants {
             self.removed_nics.remove(0);
         }
         self.removed_nics.push(nic);
+    }
+
+    /// Records that the configured NICs change from `old` to `new`, while the guest keeps its own.
+    /// Does nothing if no guest was ever started.
+    pub fn record_changed_nics(&mut self, old: &[Nic], new: &[Nic]) {
+        if self.is_empty() {
+            return;
+        }
+        let mut former_nics = Vec::new();
+        for new in new {
+            let Some(old) = old.iter().find(|old| old.uuid == new.uuid) else { continue };
+            let mut former = self.former_nic(new.uuid).cloned().unwrap_or(FormerNic {
+                uuid: old.uuid,
+                network: old.network,
+                antispoof: old.firewall.antispoof,
+                last_rules: None,
+            });
+            // A value that comes with another network or address is meant for that one.
+            let stays = old.network == new.network && old.addresses().eq(new.addresses());
+            if stays && old.firewall.antispoof != new.firewall.antispoof {
+                former.antispoof = new.firewall.antispoof;
+            }
+            if former.network != new.network || former.antispoof != new.firewall.antispoof {
+                former_nics.push(former);
+            }
+        }
+        self.former_nics = former_nics;
+    }
+
+    /// Whether a NIC is still in `network` although it is configured for another one, or has a
+    /// pending change of its anti-spoofing there.
+    #[must_use]
+    pub fn has_former_nic_in(&self, network: NetworkUuid) -> bool {
+        self.former_nics.iter().any(|former| former.network == Some(network))
+    }
+
+    /// Keeps the `rules` of a network that is being removed for the NICs that are still in it.
+    pub fn record_removed_network(&mut self, network: NetworkUuid, rules: Option<&[Rule]>) {
+        for former in &mut self.former_nics {
+            if former.network == Some(network) {
+                former.last_rules = rules.map(<[Rule]>::to_vec);
+            }
+        }
+    }
+
+    /// Returns a configured NIC with the network and the anti-spoofing that its guest still has, or
+    /// `None` if these are the configured ones. Its `rules` are those of a removed network.
+    #[must_use]
+    pub fn before_pending_change(&self, configured: &Nic) -> Option<Nic> {
+        let former = self.former_nic(configured.uuid)?;
+        let mut nic = configured.clone();
+        nic.network = former.network;
+        nic.firewall.antispoof = former.antispoof;
+        nic.firewall.rules.clone_from(&former.last_rules);
+        Some(nic)
+    }
+
+    fn former_nic(&self, uuid: NicUuid) -> Option<&FormerNic> {
+        self.former_nics.iter().find(|former| former.uuid == uuid)
     }
 
     pub(super) fn removed_nic(&self, uuid: NicUuid) -> Option<&Nic> {

@@ -92,7 +92,10 @@ fn incoming_spec(
     target: &Node,
     movable: &MovableGuest,
 ) -> Result<GuestSpec, Fault> {
-    let configured = guest::spec_for_target(state, instance, target)?;
+    let mut configured = guest::spec_for_target(state, instance, target)?;
+    for (sent, nic) in configured.nics.iter_mut().zip(&instance.nics) {
+        sent.firewall = state.running_firewall_of(&instance.grants, nic)?;
+    }
     movable.spec.for_migration(&configured, &instance.grants).ok_or_else(|| {
         let name = &instance.name;
         let text = format!("the guest of instance {name} uses something that is not configured");

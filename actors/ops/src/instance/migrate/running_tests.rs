@@ -1,19 +1,25 @@
 //! Tests of migrations of guests that differ from their configuration.
 
+use gantry_model::config::firewall::AntiSpoof;
 use gantry_model::config::{DiskTemplate, GuestSpec};
+use gantry_model::jobs::locks::LockName;
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::OpCode;
 use gantry_model::params::{HvParams, ParamRef};
-use gantry_model::rpc::calls::{InstanceStart, NodeCall};
+use gantry_model::rpc::calls::{Hotplug, InstanceHotplug, InstanceStart, NodeCall};
 use gantry_model::rpc::facts::FactQuery;
 use gantry_model::rpc::report::GuestState;
 use serde_json::{Value, json};
 
-use crate::fixture::{Fixture, all_steps};
+use crate::fixture::{Fixture, all_steps, lock_stages};
 use crate::samples::disks::{move_live, with_kvm};
 use crate::samples::firewall::with_rule_sets;
-use crate::samples::model::{modify, op, with_movable};
+use crate::samples::model::{connect, modify, op, with_movable};
 use crate::samples::{migrate, with_mirrored};
+use crate::steps::guest;
+
+const SSH: &str = "in:accept,proto=tcp,port=22";
+const WEB: &str = "in:accept,proto=tcp,port=80";
 
 /// Modifies `web1` without changing its guest.
 fn reconfigured(mut fixture: Fixture, mut fields: Value) -> Fixture {
@@ -109,6 +115,111 @@ fn a_removed_nic_migrates_with_its_last_rules_even_if_their_set_is_gone() {
     let mut fixture = reconfigured(fixture, json!({ "nics": [["remove", 0, {}]] }));
     fixture.run(op("FIREWALL_REMOVE", json!({ "name": "web" })));
     assert_eq!(accepted_spec(&fixture, &OpCode::from(migrate())).nics[0].firewall, last);
+}
+
+fn set_firewall(network: &str, rule_sets: &[&str]) -> OpCode {
+    op("NETWORK_SET_FIREWALL", json!({ "network_name": network, "rule_sets": rule_sets }))
+}
+
+/// `web1` has the set `ssh` and runs in `net1`, which has `web`. The network `lan` has no set.
+fn in_filtered_network() -> Fixture {
+    let mut fixture = with_rule_sets();
+    fixture.seed += 1;
+    fixture.run(op("NETWORK_ADD", json!({ "network_name": "lan" })));
+    fixture.run(connect("lan", "default", "br2"));
+    fixture.run(set_firewall("net1", &["web"]));
+    fixture.keep_running_spec();
+    let spec = fixture.running_spec.clone().expect("it was kept");
+    fixture.state.record_grants(&NodeCall::from(InstanceStart { spec, paused: false }));
+    fixture
+}
+
+fn move_to_lan() -> Value {
+    json!({ "hotplug": false, "nics": [[0, { "network": "lan", "ip": "none" }]] })
+}
+
+fn with_pending_network() -> Fixture {
+    reconfigured(in_filtered_network(), move_to_lan())
+}
+
+/// Returns the rules of each firewall update that `op` sends.
+fn sent_rules(fixture: &Fixture, op: &OpCode) -> Value {
+    let mut rules = Vec::new();
+    for step in all_steps(op, &fixture.check(op).expect("not refused")) {
+        if let StepAction::Call { call, .. } = &step.action
+            && let NodeCall::NodeFirewall(call) = call.as_ref()
+        {
+            rules.extend(call.updates.iter().map(|update| update.firewall.rules.clone()));
+        }
+    }
+    json!(rules)
+}
+
+fn migrated_rules(fixture: &Fixture) -> Value {
+    json!(accepted_spec(fixture, &OpCode::from(migrate())).nics[0].firewall.rules)
+}
+
+#[test]
+fn a_pending_network_does_not_change_the_firewall_even_in_a_migration() {
+    assert_eq!(sent_rules(&in_filtered_network(), &modify(move_to_lan())), json!([]));
+    let spec = accepted_spec(&with_pending_network(), &OpCode::from(migrate()));
+    assert_eq!(json!(spec.nics[0].firewall.rules), json!([SSH, WEB]));
+    assert_eq!(spec.nics[0].firewall.antispoof, Some(AntiSpoof::Ip));
+}
+
+#[test]
+fn a_guest_follows_the_rules_of_its_former_network_and_not_of_the_pending_one() {
+    let fixture = with_pending_network();
+    let replace = op("FIREWALL_SET_PARAMS", json!({ "name": "web", "rules": ["out:drop"] }));
+    for (change, expected) in [
+        (replace, json!([[SSH, "out:drop"]])),
+        (set_firewall("net1", &[]), json!([[SSH]])),
+        (set_firewall("lan", &["ssh"]), json!([[SSH, WEB]])),
+    ] {
+        assert_eq!(sent_rules(&fixture, &change), expected);
+        let stages = lock_stages(&change, &fixture.state).expect("locks can be named");
+        let lock = LockName::instance(&fixture.instance().name);
+        assert!(stages.iter().flat_map(|stage| &stage.changes).any(|(name, _)| *name == lock));
+    }
+}
+
+#[test]
+fn further_changes_of_a_nic_keep_the_rules_of_its_former_network() {
+    for change in [
+        json!([0, { "network": "none" }]),
+        json!([0, { "network": "net1", "ip": "pool" }]),
+        json!(["remove", 0, {}]),
+    ] {
+        let fixture = reconfigured(with_pending_network(), json!({ "nics": [change] }));
+        assert_eq!(migrated_rules(&fixture), json!([SSH, WEB]), "{change}");
+    }
+}
+
+#[test]
+fn a_guest_keeps_the_last_rules_of_a_removed_network() {
+    let mut fixture = with_pending_network();
+    let connection = json!({ "network_name": "net1", "group_name": "default" });
+    fixture.run(op("NETWORK_DISCONNECT", connection));
+    fixture.run(op("NETWORK_REMOVE", json!({ "network_name": "net1" })));
+    fixture.run(op("FIREWALL_REMOVE", json!({ "name": "web" })));
+    assert_eq!(migrated_rules(&fixture), json!([SSH, WEB]));
+}
+
+#[test]
+fn a_start_or_a_hotplug_ends_the_rules_of_the_former_network() {
+    let fixture = with_pending_network();
+    let instance = fixture.instance();
+    let spec = guest::spec(&fixture.state, instance, instance.run_epoch.next()).expect("valid");
+    let nic = spec.nics[0].clone();
+    let change = Hotplug::AddNic { nic, index: 0, variables: [].into(), stored: None };
+    let plug =
+        InstanceHotplug { instance: instance.uuid, hypervisor: instance.hypervisor(), change };
+    for call in [NodeCall::from(plug), NodeCall::from(InstanceStart { spec, paused: false })] {
+        let mut fixture = fixture.clone();
+        fixture.state.record_grants(&call);
+        assert_eq!(sent_rules(&fixture, &set_firewall("net1", &[])), json!([]));
+        assert_eq!(sent_rules(&fixture, &set_firewall("lan", &["ssh"])), json!([[SSH, SSH]]));
+    }
 }
 
 #[test]

@@ -1,4 +1,7 @@
 //! Applies changed firewall settings to the NICs that an instance keeps. This needs no hotplug.
+//!
+//! A NIC that gets another network keeps the rules of the former one. The new ones come with the
+//! hotplug, which may fail, or with the next start.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
@@ -13,11 +16,13 @@ pub(super) fn plan_changes(
     facts: &Facts,
     plan: &mut Plan,
 ) -> Result<(), Fault> {
+    let mut grants = plan.old.grants.clone();
+    grants.record_changed_nics(&plan.old.nics, &plan.new.nics);
     let mut update = NodeUpdate::default();
     for nic in &plan.new.nics {
         let Some(old) = plan.old.nics.iter().find(|old| old.uuid == nic.uuid) else { continue };
-        let old = state.firewall_of(old)?;
-        let new = state.firewall_of(nic)?;
+        let old = state.running_firewall_of(&plan.old.grants, old)?;
+        let new = state.running_firewall_of(&grants, nic)?;
         if old != new {
             update.new.push(nic.uuid, new);
             update.old.push(nic.uuid, old);
