@@ -143,10 +143,13 @@ impl CallHandler for InstanceStart {
             let attempted = format!("start instance {}", spec.name);
             let hypervisor = env.hypervisors.get_for(&spec.hvparams);
             let hypervisor = hypervisor.map_err(|error| guest_fault(&error, &attempted))?;
-            refuse_second_guest(env, spec, &attempted).await?;
+            let resumes = refuse_second_guest(env, spec, &attempted).await?;
             let revoked = env.transfers.revoke(Subject::CrossCluster(spec.instance)).await;
             revoked.map_err(|error| error.to_fault(&attempted))?;
-            protect_nics(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
+            // An existing guest is protected as it runs, and `spec` may contain pending changes.
+            if !resumes {
+                protect_nics(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
+            }
             let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
             refuse_mounted(env, spec, &disks).await?;
             let started = if self.paused {
@@ -186,16 +189,17 @@ impl CallHandler for InstanceStart {
 
 /// Fails if the instance already runs on this node, under another hypervisor or epoch. Each
 /// hypervisor checks its own guests again when it starts one; checking here first also avoids
-/// attaching disks needlessly.
+/// attaching disks needlessly. Returns whether the guest of `spec` exists and has not ended.
 ///
 /// This also announces the guest to the actor of its hypervisor, so it must precede every start.
 pub(super) async fn refuse_second_guest(
     env: &NodeEnv,
     spec: &GuestSpec,
     attempted: &str,
-) -> Result<(), Fault> {
+) -> Result<bool, Fault> {
     let own = hypervisor_handle(env, spec.hvparams.kind(), attempted)?;
     own.announce_guest(spec.instance).await.map_err(|fault| fault.context(attempted))?;
+    let mut exists = false;
     for handle in env.hypervisor_actors.candidates(spec.instance) {
         let Some(report) = handle.query(spec.instance, attempted).await? else { continue };
         if report.hypervisor != spec.hvparams.kind() {
@@ -210,8 +214,9 @@ pub(super) async fn refuse_second_guest(
             };
             return Err(guest_fault(&error, attempted));
         }
+        exists = !report.state.has_ended();
     }
-    Ok(())
+    Ok(exists)
 }
 
 impl CallHandler for InstanceStop {
