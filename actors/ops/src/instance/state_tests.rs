@@ -24,7 +24,7 @@ const EXPECTED: &str = "
     hard-reboot boot   boot    boot   boot     boot   boot     boot    boot  boot    boot
     migrate     no     live    live   no       live   no       no      no    no      no
     or-failover over   live    live   over     live   over     over    over  over    over
-    cleanup     no     same    resume resume   same   same     same    no    no      resume
+    cleanup     no     same    same   same     same   same     same    no    no      resume
     failover    over   over    over   over     over   over     over    over  over    over
     evacuate    gone   same    same   no       same   same     same    same  same    no
     modify      gone   same    same   same     same   same     same    same  same    same

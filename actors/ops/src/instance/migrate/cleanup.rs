@@ -11,7 +11,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::NodeName;
-use gantry_model::rpc::calls::{InstanceResume, MigrationLimits, ReplicaChange};
+use gantry_model::rpc::calls::{InstanceResume, MigrationLimits, NodeCall, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub struct CleanUp {
     other: Node,
     /// The epoch of the guest that is kept.
     epoch: RunEpoch,
-    /// Whether that guest was paused for the migration and must be resumed.
+    /// Whether that guest is on the primary node and does not execute.
     is_paused: bool,
     /// The epoch of the leftover guest on the other node.
     leftover_epoch: Option<RunEpoch>,
@@ -40,9 +40,32 @@ pub struct CleanUp {
     post_copy: Option<MigrationLimits>,
     /// Whether the migration switched to post-copy but the new guest has not been resumed yet.
     awaits_resume: bool,
+    /// The state of the guest that is kept.
+    state: Option<GuestState>,
 }
 
 impl CleanUp {
+    /// Whether the guest would not execute without the migration either, and so must stay paused.
+    fn stays_paused(&self) -> bool {
+        let open = self.instance.open_migration;
+        match self.state {
+            Some(GuestState::IoError) => true,
+            // A migration is recorded before it stops the guest, and a rollback keeps the record.
+            Some(GuestState::Paused) => open.is_none_or(|open| open.paused),
+            Some(GuestState::Moved | GuestState::Arriving) => open.is_some_and(|open| open.paused),
+            _ => false,
+        }
+    }
+
+    /// Whether a migration may still hold the guest, so that its node has to take it back.
+    fn is_held_by_migration(&self) -> bool {
+        match self.state {
+            Some(GuestState::Moved | GuestState::Arriving) => true,
+            Some(GuestState::Paused) => self.instance.open_migration.is_some(),
+            _ => false,
+        }
+    }
+
     /// Returns the target node of the interrupted migration.
     pub(super) fn target(&self) -> &NodeName {
         if self.host.uuid == self.instance.primary { &self.other.name } else { &self.host.name }
@@ -142,6 +165,7 @@ pub(super) fn check(
     Ok(CleanUp {
         post_copy: is_needed.then_some(MigrationLimits { post_copy: true, ..limits }),
         awaits_resume,
+        state: moved.or(current).map(|report| report.state),
         instance: instance.clone(),
         host: home.clone(),
         other: other.clone(),
@@ -186,9 +210,11 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
     script.log(format!("* closing instance disks on node {}", other.name));
     script
         .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, other.uuid, epoch)));
-    if plan.is_paused {
-        let paused = instance.open_migration.is_some_and(|open| open.paused);
-        let call = InstanceResume { paused, ..resume_call(instance, plan.epoch) };
+    if plan.is_paused && plan.is_held_by_migration() {
+        if !plan.stays_paused() {
+            script.log("* resuming the guest, which the migration has stopped");
+        }
+        let call = resume_call(instance, plan.epoch);
         let action = StepAction::call(host.uuid, call);
         let name = format!("resume instance {} on node {}", instance.name, host.name);
         script.add(Step::new(name, action));
@@ -199,7 +225,22 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
         script.log("* wait until resync is done");
     }
     script.add_all(Replicas::for_node(instance, other.uuid).await_sync_steps());
+    if plan.stays_paused() {
+        script.log("* no migration has paused the guest: it stays paused until it is started");
+        for step in &mut script.steps {
+            keep_paused(step);
+        }
+    }
     script.log("* done");
     script.flush();
     script.steps
+}
+
+/// Makes a step that resumes the guest only take it over. Post-copy has such steps too.
+fn keep_paused(step: &mut Step) {
+    if let StepAction::Call { node, call } = &step.action
+        && let NodeCall::InstanceResume(resume) = call.as_ref()
+    {
+        step.action = StepAction::call(*node, InstanceResume { paused: true, ..resume.clone() });
+    }
 }

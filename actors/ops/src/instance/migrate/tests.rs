@@ -233,6 +233,68 @@ fn cleanup_leaves_a_paused_guest_paused_on_the_node_that_has_it() {
     }
 }
 
+fn set_guest_state(fixture: &mut Fixture, state: GuestState) {
+    fixture.nodes.guests.values_mut().for_each(|guest| guest.state = state);
+}
+
+/// Runs a cleanup, and asserts that it says so and leaves the guest in `state`.
+fn assert_cleanup_keeps(fixture: &mut Fixture, state: GuestState) {
+    assert!(job_log(fixture, cleanup()).contains("it stays paused"));
+    fixture.run(cleanup());
+    assert_eq!(fixture.nodes.guests[&fixture.instance().uuid].state, state);
+}
+
+/// Runs a migration until the target waits for the memory.
+fn begin_migration(fixture: &mut Fixture) {
+    let op = OpCode::from(migrate());
+    let plan = fixture.check(&op).expect("not refused");
+    let steps = all_steps(&op, &plan);
+    for step in steps.iter().take_while(|step| !step.name.starts_with("move instance")) {
+        fixture.execute(&step.action).expect("done");
+    }
+}
+
+#[test]
+fn cleanup_keeps_the_operators_pause_before_and_after_a_complete_migration() {
+    let mut fixture = with_mirrored();
+    set_guest_state(&mut fixture, GuestState::Paused);
+    assert_cleanup_keeps(&mut fixture, GuestState::Paused);
+    fixture.run(migrate());
+    assert_cleanup_keeps(&mut fixture, GuestState::Paused);
+}
+
+#[test]
+fn cleanup_does_not_resume_a_guest_that_had_a_disk_error_during_its_migration() {
+    let mut fixture = with_mirrored();
+    begin_migration(&mut fixture);
+    set_guest_state(&mut fixture, GuestState::IoError);
+    assert_cleanup_keeps(&mut fixture, GuestState::IoError);
+}
+
+#[test]
+fn cleanup_resumes_a_guest_that_was_stopped_before_its_memory_was_sent() {
+    let mut fixture = with_mirrored();
+    begin_migration(&mut fixture);
+    set_guest_state(&mut fixture, GuestState::Paused);
+    assert!(job_log(&fixture, cleanup()).contains("* resuming the guest"));
+    fixture.run(cleanup());
+    assert_eq!(fixture.nodes.guests[&fixture.instance().uuid].state, GuestState::Running);
+}
+
+#[test]
+fn cleanup_fetches_remaining_memory_without_ending_a_pause_after_a_disk_error() {
+    let mut fixture = with_unfinished_migration();
+    fixture.nodes.inactive_guests.values_mut().for_each(|old| old.state = GuestState::Leaving);
+    set_guest_state(&mut fixture, GuestState::IoError);
+    assert!(job_log(&fixture, cleanup()).contains("fetching the rest of the memory"));
+    let op = OpCode::from(cleanup());
+    let plan = fixture.check(&op).expect("not refused");
+    let steps = all_steps(&op, &plan);
+    let resume = steps.iter().find(|step| step.name.starts_with("resume instance"));
+    fixture.execute(&resume.expect("it names the source").action).expect("done");
+    assert_ne!(fixture.nodes.guests[&fixture.instance().uuid].state, GuestState::Running);
+}
+
 #[test]
 fn a_paused_guest_is_refused_if_its_hypervisor_cannot_move_it() {
     let mut fixture = with_mirrored();
