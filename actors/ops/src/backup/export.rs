@@ -18,6 +18,7 @@ use gantry_model::opcodes::{BackupExport, ExportStatus, InstanceRemove};
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -54,6 +55,8 @@ pub struct Plan {
     uses_snapshots: bool,
     zeroing: Option<HelperGuest>,
     restart: Option<GuestSpec>,
+    /// Whether the guest was paused, so that the restarted one must not execute either.
+    was_paused: bool,
     leftovers: Vec<Step>,
     /// The other nodes that have an export of the instance.
     old_exports: Vec<ExportLocation>,
@@ -302,6 +305,7 @@ impl LogicalUnit for BackupExport {
             target: target.as_ref().clone(),
             zeroing,
             restart,
+            was_paused: report.is_some_and(|report| report.state == GuestState::Paused),
             old_exports,
             warnings,
         })
@@ -373,7 +377,7 @@ impl LogicalUnit for BackupExport {
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let action = plan.restart.as_ref().map(|spec| guest::resume_step(spec, &plan.node).action);
+        let action = plan.restart.as_ref().map(|spec| restart_action(plan, spec));
         let restart = done.iter().find(|record| Some(&record.step.action) == action.as_ref());
         match restart.and_then(|record| record.result.clone()) {
             Some(StepResult::Failed(fault)) => {
@@ -405,11 +409,16 @@ fn snapshot_export_steps(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step
     steps
 }
 
+fn restart_action(plan: &Plan, spec: &GuestSpec) -> StepAction {
+    guest::start_step(spec, &plan.node, plan.was_paused).action
+}
+
 /// Returns the steps that restart the guest. A failed restart does not abort the export.
-fn restart_steps(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
+fn restart_steps(plan: &Plan) -> Vec<Step> {
+    let Plan { instance, restart, zeroing, .. } = plan;
     let Some(spec) = restart else { return Vec::new() };
     let run = InstanceChange::Start { epoch: spec.epoch, remember: true };
-    let start = Step { name: "restart the instance".to_owned(), ..guest::resume_step(spec, node) };
+    let start = Step::new("restart the instance", restart_action(plan, spec));
     let expected = zeroing.is_none().then_some(instance.serial);
     let run = ConfigDelta::InstanceChange { instance: instance.uuid, expected, change: run };
     vec![

@@ -130,6 +130,7 @@ fn outcome(mut fixture: Fixture, state: Option<GuestState>, op: OpCode) -> &'sta
     let steps = fixture.step_names(op.clone());
     let has_step = |prefix: &str| steps.iter().any(|name| name.starts_with(prefix));
     let is_live = has_step("accept");
+    let keeps_pause = is_live || has_step("restart the instance");
     let is_hot = has_step("change the CD") || has_step("set the guest's rate limits");
     fixture.run(op);
     let Some(guest) = fixture.nodes.guests.get(&instance) else { return "gone" };
@@ -137,7 +138,7 @@ fn outcome(mut fixture: Fixture, state: Option<GuestState>, op: OpCode) -> &'sta
     if guest.epoch == epoch && Some(guest.state) == state {
         return if is_hot { "hot" } else { "same" };
     }
-    let stays_paused = is_live && state == Some(GuestState::Paused);
+    let stays_paused = keeps_pause && state == Some(GuestState::Paused);
     assert_eq!(guest.state, if stays_paused { GuestState::Paused } else { GuestState::Running });
     if is_live {
         "live"
