@@ -1,7 +1,7 @@
 //! Tests of what the operations on an instance do to the machine that its guest sees.
 
 use gantry_model::config::exports::section::{HYPERVISOR, MACHINE};
-use gantry_model::config::machine::{DeviceLabel, Identity, Machine, PciAddress};
+use gantry_model::config::machine::{DeviceLabel, DiskDevice, Identity, Machine, PciAddress};
 use gantry_model::config::{DiskTemplate, GuestSpec, Instance};
 use gantry_model::ids::RunEpoch;
 use gantry_model::jobs::steps::StepAction;
@@ -200,6 +200,23 @@ fn an_export_of_ganeti_gets_its_slots_and_its_cpu_model() {
         assert_eq!(view(&fixture, "web1").slots, slots);
         let HvParams::Kvm(params) = spec(&fixture, "web1").hvparams else { panic!("not kvm") };
         assert_eq!(params.cpu_type, "qemu64");
+    }
+}
+
+#[test]
+fn an_import_replaces_slots_that_are_taken_or_do_not_exist() {
+    for slot in [0, 11, 200] {
+        let mut fixture = with_devices();
+        let original = view(&fixture, "web1").slots;
+        export_and_remove(&mut fixture);
+        for config in fixture.nodes.exports.values_mut() {
+            let text = config.get(MACHINE, "disk0").expect("it is described");
+            let mut disk: DiskDevice = serde_json::from_str(text).expect("valid");
+            disk.attachment.pci = Some(PciAddress::Slot(slot));
+            config.set(MACHINE, "disk0", json!(disk));
+        }
+        run(&mut fixture, import(json!({})));
+        assert_eq!(view(&fixture, "web1").slots, original, "slot {slot}");
     }
 }
 
