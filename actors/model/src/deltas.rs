@@ -217,6 +217,8 @@ pub enum InstanceChange {
     /// Allows the migration target to run a guest under a new epoch, while the current epoch stays
     /// valid. Refused unless the new epoch exceeds all that were issued before.
     BeginMigration(OpenMigration),
+    /// Records that the guest has stayed on its node. Ignored unless that migration is open.
+    AbandonMigration { epoch: RunEpoch },
     /// Sets the OS and its parameters.
     Os {
         os: String,
@@ -288,6 +290,7 @@ impl InstanceChange {
             | Self::Start { .. }
             | Self::Move { .. }
             | Self::BeginMigration(_)
+            | Self::AbandonMigration { .. }
             | Self::Snapshots(_)
             | Self::Identity(_)
             | Self::Settings(_)

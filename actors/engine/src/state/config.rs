@@ -393,6 +393,12 @@ impl ClusterState {
         match change {
             // This changes nothing that users see, so the serial number and mtime stay the same.
             InstanceChange::BeginMigration(open) => return begin_migration(instance, *open),
+            InstanceChange::AbandonMigration { epoch } => {
+                if let Some(open) = &mut instance.open_migration {
+                    open.abandoned |= open.epoch == *epoch;
+                }
+                return Ok(());
+            }
             InstanceChange::AdminState(state) => instance.admin_state = *state,
             InstanceChange::Os { os, osparams, osparams_private } => {
                 instance.os.clone_from(os);

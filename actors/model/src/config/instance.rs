@@ -49,6 +49,9 @@ pub struct OpenMigration {
     /// Whether the guest was paused, so that a cleanup must not let it execute.
     #[serde(default)]
     pub paused: bool,
+    /// Whether a rollback or a cleanup has kept the guest on the source. The epoch stays reserved.
+    #[serde(default)]
+    pub abandoned: bool,
 }
 
 /// An instance as configured.
@@ -158,6 +161,12 @@ impl Instance {
         self.network_port
             .into_iter()
             .chain(self.disks.iter().flat_map(|disk| disk.location.ports()))
+    }
+
+    /// The migration that still needs `migrate --cleanup`, if any.
+    #[must_use]
+    pub fn unfinished_migration(&self) -> Option<OpenMigration> {
+        self.open_migration.filter(|open| !open.abandoned)
     }
 
     /// The highest run epoch that was ever assigned, including that of an unfinished migration.

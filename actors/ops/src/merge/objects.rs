@@ -227,7 +227,7 @@ impl MergePlanner<'_> {
         let name = &instance.name;
         let text = if self.state.instance_names.contains_key(name) {
             format!("both clusters have an instance {name}; run `gnt-instance rename` in one")
-        } else if instance.open_migration.is_some() {
+        } else if instance.unfinished_migration().is_some() {
             format!("a migration did not finish; run `gnt-instance migrate --cleanup {name}` there")
         } else {
             return true;

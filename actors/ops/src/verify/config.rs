@@ -65,7 +65,7 @@ pub fn check_config(
             let fix = format!("change that with `gnt-instance modify {name}`");
             findings.add_error(Code::ClusterCfg, "", text, fix);
         }
-        if let Some(migration) = instance.open_migration {
+        if let Some(migration) = instance.unfinished_migration() {
             let target = state.name_of_node(migration.target);
             let text = format!("the migration of instance {name} to {target} did not finish");
             let fix = format!("run `gnt-instance migrate --cleanup {name}`");

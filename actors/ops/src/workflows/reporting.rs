@@ -23,7 +23,7 @@ pub(super) fn find_job_failure(record: &WorkflowRecord) -> Option<WorkflowProble
 /// Says how to finish the instance's migration. Returns `None` if it has no unfinished one.
 pub(super) fn cleanup_hint(instance: &Instance) -> Option<String> {
     let name = &instance.name;
-    let is_open = instance.open_migration.is_some();
+    let is_open = instance.unfinished_migration().is_some();
     is_open
         .then(|| format!("a migration did not finish; run `gnt-instance migrate --cleanup {name}`"))
 }

@@ -294,6 +294,7 @@ fn epoch_reserved_for_a_migration_is_not_reused() {
             epoch: RunEpoch(epoch),
             target: node_id(2),
             paused: false,
+            abandoned: false,
         };
         change(None, InstanceChange::BeginMigration(open))
     };

@@ -32,6 +32,7 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
                 epoch: RunEpoch(epoch),
                 target: node_id(2),
                 paused: false,
+                abandoned: false,
             };
             InstanceChange::BeginMigration(open)
         }),

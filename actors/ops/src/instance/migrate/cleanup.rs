@@ -231,6 +231,10 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
             keep_paused(step);
         }
     }
+    if let Some(open) = instance.unfinished_migration().filter(|open| open.target == other.uuid) {
+        let abandon = super::live::abandon_action(instance, open.epoch);
+        script.add(Step::new("record that the guest has stayed", abandon));
+    }
     script.log("* done");
     script.flush();
     script.steps

@@ -6,7 +6,7 @@ use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::replicas::Handover;
 use gantry_model::config::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
-use gantry_model::deltas::InstanceChange;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
@@ -301,6 +301,9 @@ fn prepare(plan: &Migration, script: &mut StepBuilder) {
         script.log(format!("* setting the instance memory to {}", memory.0));
         script.add(balloon_step(instance, memory));
     }
+    // A rollback reaches this step only after it has undone the two that follow.
+    let begin = Step::new("begin the migration", StepAction::Config(Vec::new()));
+    script.add(begin.undone_by(abandon_action(instance, spec.epoch)));
     script.log(format!("* preparing {} to accept the instance", target.name));
     let resume_source = StepAction::call(source.uuid, plan.resume_call(instance.run_epoch));
     script.add(reserve_epoch_step(plan).undone_by(resume_source));
@@ -362,6 +365,13 @@ pub(super) fn resume_call(instance: &Instance, epoch: RunEpoch) -> InstanceResum
     }
 }
 
+/// Returns the action that records that the migration with this epoch needs no cleanup.
+pub(super) fn abandon_action(instance: &Instance, epoch: RunEpoch) -> StepAction {
+    let instance = instance.uuid;
+    let change = InstanceChange::AbandonMigration { epoch };
+    StepAction::change(ConfigDelta::InstanceChange { instance, expected: None, change })
+}
+
 /// Adds the steps that synchronize both replicas of each disk and open them in shared mode.
 fn open_disks_shared(plan: &Migration, script: &mut StepBuilder) {
     let Migration { instance, source, target, .. } = plan;
@@ -385,8 +395,12 @@ fn open_disks_shared(plan: &Migration, script: &mut StepBuilder) {
 /// master noticing, and a guest that is started later must not be mistaken for it. This step shares
 /// a log entry with the call that follows it.
 fn reserve_epoch_step(plan: &Migration) -> Step {
-    let open =
-        OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid, paused: plan.paused };
+    let open = OpenMigration {
+        epoch: plan.spec.epoch,
+        target: plan.target.uuid,
+        paused: plan.paused,
+        abandoned: false,
+    };
     let change = InstanceChange::BeginMigration(open);
     let action = guest::change_action(plan.instance.uuid, plan.instance.serial, change);
     Step::new("reserve an epoch for the migrated guest", action)

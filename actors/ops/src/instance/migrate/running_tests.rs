@@ -3,8 +3,8 @@
 use gantry_model::config::firewall::AntiSpoof;
 use gantry_model::config::{DiskTemplate, GuestSpec};
 use gantry_model::jobs::locks::LockName;
-use gantry_model::jobs::steps::StepAction;
-use gantry_model::opcodes::OpCode;
+use gantry_model::jobs::steps::{Step, StepAction};
+use gantry_model::opcodes::{InstanceMigrate, OpCode};
 use gantry_model::params::{HvParams, ParamRef};
 use gantry_model::rpc::calls::{Hotplug, InstanceHotplug, InstanceStart, NodeCall};
 use gantry_model::rpc::facts::FactQuery;
@@ -243,4 +243,45 @@ fn an_evacuation_and_verify_refuse_what_the_migration_refuses() {
     let steps = all_steps(&verify, &fixture.check(&verify).expect("it is never refused"));
     let report = steps[0].log_message.as_deref().expect("it reports");
     assert!(report.contains(reason), "{report}");
+}
+
+/// Executes `op` until the target has accepted the guest, and returns those steps.
+fn run_until_accepted(fixture: &mut Fixture, op: &OpCode) -> Vec<Step> {
+    let mut steps = all_steps(op, &fixture.check(op).expect("not refused"));
+    let accept = steps.iter().position(|step| step.name.starts_with("accept instance"));
+    steps.truncate(accept.expect("the target accepts the guest") + 1);
+    for step in &steps {
+        fixture.execute(&step.action).expect("it succeeds");
+    }
+    steps
+}
+
+fn is_cleanup_advised(fixture: &Fixture) -> bool {
+    let verify = op("CLUSTER_VERIFY_CONFIG", json!({}));
+    let steps = all_steps(&verify, &fixture.check(&verify).expect("it is never refused"));
+    steps[0].log_message.as_deref().expect("it reports").contains("migrate --cleanup")
+}
+
+#[test]
+fn a_rolled_back_migration_needs_no_cleanup_and_keeps_its_epoch_reserved() {
+    let cases =
+        [(with_mirrored(), OpCode::from(migrate())), (with_kvm(DiskTemplate::File), move_live())];
+    for (mut fixture, op) in cases {
+        let steps = run_until_accepted(&mut fixture, &op);
+        let reserved = fixture.instance().last_epoch();
+        assert!(is_cleanup_advised(&fixture));
+        for undo in steps.iter().rev().filter_map(|step| step.undo.as_ref()) {
+            fixture.execute(undo).expect("it can be rolled back");
+        }
+        assert!(!is_cleanup_advised(&fixture));
+        assert!(fixture.state.next_epoch(fixture.instance()) > reserved);
+    }
+}
+
+#[test]
+fn a_cleanup_that_keeps_the_guest_on_its_node_ends_the_migration() {
+    let mut fixture = with_mirrored();
+    run_until_accepted(&mut fixture, &OpCode::from(migrate()));
+    fixture.run(InstanceMigrate { cleanup: true, ..migrate() });
+    assert!(!is_cleanup_advised(&fixture));
 }

@@ -189,7 +189,7 @@ impl<'a> Round<'a> {
             return None;
         }
         let instance = self.input.state.instances.values().find(|instance| {
-            instance.open_migration.is_some_and(|open| nodes.contains(&open.target))
+            instance.unfinished_migration().is_some_and(|open| nodes.contains(&open.target))
         })?;
         let text = format!("instance {} may run on a node of this round", instance.name);
         Some(WorkflowProblem::new(text).hint(cleanup_hint(instance)?))
