@@ -15,8 +15,8 @@ pub use self::format::{ReportOptions, SkippableCheck};
 use crate::config::Volume;
 use crate::config::disks::DiskTemplate;
 use crate::config::os::OsDefinition;
-use crate::ids::{DiskUuid, NodeUuid};
-use crate::names::{GroupName, NodeName};
+use crate::ids::{DiskUuid, ImageUuid, NodeUuid};
+use crate::names::{GroupName, ImageName, NodeName};
 use crate::params::HypervisorKind;
 use crate::units::{MiB, Timestamp};
 
@@ -31,6 +31,9 @@ pub struct HealthCheck {
     pub pools: Vec<(DiskTemplate, String)>,
     /// The disks that must exist.
     pub disks: Vec<Volume>,
+    /// The images of which the node must have a copy.
+    #[serde(default)]
+    pub images: Vec<(ImageUuid, ImageName)>,
     /// The bridges that the guests in the node's group use.
     pub bridges: Vec<String>,
     /// The replication address, which the machine must have.

@@ -344,3 +344,11 @@ fn an_instance_gets_the_firmware_of_its_template() {
     assert_eq!((params.firmware, params.tpm), (Firmware::Uefi, true));
     assert_eq!(fixture.instance().disks.len(), 4);
 }
+
+#[test]
+fn verify_asks_the_nodes_for_their_copies_of_an_iso() {
+    use crate::verify::{CheckDepth, build_health_checks};
+    let checks = build_health_checks(&with_iso().state, CheckDepth::Routine, &|_| true);
+    let names = checks[&node_id(2)].images.iter().map(|(_, name)| name.as_str());
+    assert_eq!(Vec::from_iter(names), ["netinst"]);
+}

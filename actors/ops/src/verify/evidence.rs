@@ -185,8 +185,10 @@ fn base_health_check(
         .enabled_disk_templates
         .iter()
         .any(|template| template.features().network_replication);
+    let images = cluster.images.iter().filter(|image| image.nodes.contains(&node.uuid));
     HealthCheck {
         hypervisors: cluster.enabled_hypervisors.clone(),
+        images: images.map(|image| (image.uuid, image.name.clone())).collect(),
         pools: pools.filter(|(_, name)| !name.is_empty()).collect(),
         secondary_ip: node.own_secondary_ip().filter(|_| replicates),
         drbd_helper: cluster.settings.drbd_helper.clone(),
