@@ -9,6 +9,7 @@ mod daemon;
 mod devices;
 mod disks;
 mod limits;
+mod modules;
 mod programs;
 
 use std::path::{Path, PathBuf};
@@ -95,7 +96,8 @@ pub(crate) async fn run_checks(host: &Host, report: &mut (dyn FnMut(Finding) + S
     report(devices::check_tun(host));
     report(devices::check_vhost_net(host));
     report(devices::check_bridges(host));
-    report(programs::check_firewall(host));
+    report(programs::check_firewall(host).await);
+    report(modules::check_rate_limits(host).await);
     report(programs::check_secure_boot(host));
     report(devices::check_cgroup(host));
     let daemon = daemon::DaemonProbe::connect(host).await;

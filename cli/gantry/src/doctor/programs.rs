@@ -6,7 +6,7 @@ use gantry_framework::machine::Finding;
 use gantry_host::{Command, CommandError};
 use gantry_wire::ErrorChain;
 
-use super::{Host, failed, ok, warning};
+use super::{Host, failed, modules, ok, warning};
 
 /// Debian's path, and the default of `kvm_path`.
 pub(super) const QEMU: &str = "/usr/bin/qemu-system-x86_64";
@@ -42,16 +42,20 @@ pub(super) async fn check_qemu(host: &Host) -> Finding {
     }
 }
 
-/// Checks that the programs for anti-spoofing and rule sets are installed.
-pub(super) fn check_firewall(host: &Host) -> Finding {
+/// Checks that the programs and the kernel module for anti-spoofing and rule sets are installed.
+pub(super) async fn check_firewall(host: &Host) -> Finding {
     const CHECK: &str = "firewall";
     let install = "install the Debian packages nftables and conntrack";
     if !host.has_file("/usr/sbin/nft") {
         warning(CHECK, "nft is missing, so guests with addresses from a pool cannot start", install)
     } else if !host.has_file("/usr/sbin/conntrack") {
         warning(CHECK, "conntrack is missing, so guests with rule sets cannot start", install)
+    } else if let Some(name) = modules::find_missing(host, &[modules::CONNTRACK_BRIDGE]).await.pop()
+    {
+        let found = format!("{name} not found, so guests with rule sets on a bridge cannot start");
+        warning(CHECK, found, modules::ADVICE)
     } else {
-        ok(CHECK, "nft and conntrack are installed")
+        ok(CHECK, "nft, conntrack and nf_conntrack_bridge are installed")
     }
 }
 

@@ -54,6 +54,7 @@ async fn a_machine_with_everything_passes() {
         "usr/bin/systemd-run",
         "usr/sbin/nft",
         "usr/sbin/conntrack",
+        "sys/module/nf_conntrack_bridge/refcnt",
     ] {
         create_file(root.path(), file);
     }
@@ -124,6 +125,39 @@ fn the_program_for_secure_boot_certificates_is_looked_for() {
     assert_eq!(programs::check_secure_boot(&host).verdict, Verdict::Warning);
     create_file(root.path(), "usr/local/bin/virt-fw-vars");
     assert_eq!(programs::check_secure_boot(&host).verdict, Verdict::Ok);
+}
+
+#[tokio::test]
+async fn the_firewall_needs_the_bridge_module_of_the_running_kernel() {
+    let root = tempfile::tempdir().expect("a directory");
+    let host = fake_host(root.path(), ScriptedRunner::new());
+    let write = |file: &str, text: &str| {
+        create_file(root.path(), file);
+        std::fs::write(root.path().join(file), text).expect("written");
+    };
+    let index = "kernel/net/bridge/netfilter/nf_conntrack_bridge.ko.xz:\n";
+    write("usr/sbin/nft", "");
+    write("usr/sbin/conntrack", "");
+    write("proc/sys/kernel/osrelease", "6.12\n");
+    write("lib/modules/6.1/modules.dep", index);
+    let finding = programs::check_firewall(&host).await;
+    assert_eq!(finding.verdict, Verdict::Warning);
+    assert!(finding.detail.contains("nf_conntrack_bridge"), "{}", finding.detail);
+    write("lib/modules/6.12/modules.dep", index);
+    assert_eq!(programs::check_firewall(&host).await.verdict, Verdict::Ok);
+}
+
+#[tokio::test]
+async fn rate_limits_name_only_the_modules_that_are_not_built_in() {
+    let root = tempfile::tempdir().expect("a directory");
+    create_file(root.path(), "proc/config.gz");
+    let config = "CONFIG_NET_SCH_TBF=y\nCONFIG_NET_SCH_INGRESS=y\nCONFIG_NET_CLS_U32=y\n\
+                  # CONFIG_NET_ACT_POLICE is not set\n";
+    let script = ScriptedRunner::new().expect_output("/bin/gzip -dc /proc/config.gz", config);
+    let finding = modules::check_rate_limits(&fake_host(root.path(), script)).await;
+    assert_eq!(finding.verdict, Verdict::Warning);
+    let expected = "act_police not found, so guests cannot have outgoing network limits";
+    assert_eq!(finding.detail, expected);
 }
 
 #[tokio::test]
