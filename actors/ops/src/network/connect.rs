@@ -2,12 +2,15 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Address, Nic, NicMode, NicParams};
+use gantry_model::config::{Address, Nic, NicMode, NicParams, Node};
 use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::NetworkConnect;
-use gantry_model::rpc::facts::Facts;
+use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
+use gantry_model::verify::{Code, HealthCheck};
 
 use super::Connection;
 use crate::steps::guest;
@@ -70,6 +73,40 @@ fn check_replacement(
     Ok(format_names(users))
 }
 
+/// Returns the query whether a node has the bridge, or `None` if no guest would need one.
+fn bridge_query(op: &NetworkConnect, state: &ClusterState) -> Option<FactQuery> {
+    let hypervisors = &state.cluster.as_ref()?.enabled_hypervisors;
+    let has_real_guests = hypervisors.iter().any(|kind| *kind != HypervisorKind::Fake);
+    let check = HealthCheck { bridges: vec![op.network_link.clone()], ..HealthCheck::default() };
+    (has_real_guests && op.network_mode != NicMode::Routed)
+        .then(|| FactQuery::HealthCheck(Box::new(check)))
+}
+
+/// Returns the online nodes of the connection's group that can run guests.
+fn online_hosts<'a>(state: &'a ClusterState, plan: &Connection) -> Vec<&'a Node> {
+    let nodes = state.nodes_in(plan.group.uuid).filter(|node| node.vm_capable && !node.offline);
+    nodes.map(AsRef::as_ref).collect()
+}
+
+/// Names the nodes that answer that they lack the bridge. It is only a warning, because a bridge is
+/// often created after it is configured.
+fn bridge_warning(
+    op: &NetworkConnect,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &Connection,
+) -> Option<String> {
+    let query = bridge_query(op, state)?;
+    let lacking = online_hosts(state, plan).into_iter().filter(|node| {
+        let Some(Fact::HealthReport(report)) = facts.get(node.uuid, &query) else { return false };
+        let mut problems = report.problems.iter();
+        problems.any(|problem| problem.code == Code::NodeNet && problem.text.starts_with("bridge "))
+    });
+    let names = format_names(lacking.map(|node| node.name.as_str()))?;
+    let link = &op.network_link;
+    Some(format!(" - WARNING: Bridge {link} does not exist on {names}; guests need it to start"))
+}
+
 impl LogicalUnit for NetworkConnect {
     type Plan = Connection;
 
@@ -85,11 +122,18 @@ impl LogicalUnit for NetworkConnect {
         ]))
     }
 
-    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Connection, Fault> {
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let plan = Connection::find(state, &self.network_name, &self.group_name)?;
+        let Some(query) = bridge_query(self, state) else { return Ok(Vec::new()) };
+        Ok(online_hosts(state, &plan).iter().map(|node| (node.uuid, query.clone())).collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Connection, Fault> {
         let mut plan = Connection::find(state, &self.network_name, &self.group_name)?;
         let network = &plan.network;
         let group = &plan.group.name;
         let new = params(self);
+        let warning = bridge_warning(self, state, facts, &plan);
         if let Some(old) = plan.params.as_ref().filter(|old| self.replace && **old != new) {
             let users = check_replacement(state, &plan, &new)?;
             let change = format!(
@@ -102,6 +146,7 @@ impl LogicalUnit for NetworkConnect {
             plan.log_lines.extend(users.map(|names| {
                 format!(" - INFO: These instances use it from their next start on: {names}")
             }));
+            plan.log_lines.extend(warning);
             plan.params = Some(new);
             return Ok(plan);
         }
@@ -128,6 +173,7 @@ impl LogicalUnit for NetworkConnect {
                 network.name
             )));
         }
+        plan.log_lines.extend(warning);
         plan.params = Some(new);
         Ok(plan)
     }

@@ -2,9 +2,11 @@
 
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{InstanceCreate, InstanceFailover, OpCode};
+use gantry_model::params::HypervisorKind;
+use gantry_model::verify::{Code, Problem};
 use serde_json::{Value, json};
 
-use crate::fixture::{Fixture, all_steps, node_name};
+use crate::fixture::{FakeNodes, Fixture, all_steps, node_id, node_name};
 use crate::samples::model::{assign, connect, op, with_network, with_nics, with_rack};
 use crate::samples::{create, diskless, failover, remove};
 use crate::steps::guest;
@@ -115,4 +117,23 @@ fn an_instance_enters_only_groups_with_its_networks_and_uses_their_link() {
         .expect("a guest");
     assert_eq!(spec.nics[0].nicparams.link.as_deref(), Some("br2"));
     assert_eq!(spec.networks.values().next().expect("one")["NETWORK_GATEWAY"], "10.0.0.1");
+}
+
+#[test]
+fn connecting_warns_about_nodes_without_the_bridge_and_skips_those_that_are_down() {
+    let mut fixture = Fixture::new();
+    fixture.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
+    fixture.run(op("NETWORK_ADD", json!({ "network_name": "net1", "network": "10.0.0.0/29" })));
+    let connect = connect("net1", "default", "nobr");
+    let job_log = |fixture: &Fixture| {
+        all_steps(&connect, &fixture.check(&connect).expect("not refused")).remove(0).log_message
+    };
+    assert_eq!(job_log(&fixture), None);
+    let mut report = FakeNodes::healthy_report();
+    let text = "bridge nobr does not exist".to_owned();
+    report.problems.push(Problem::new(Code::NodeNet, text, "create it".to_owned()));
+    fixture.nodes.health_reports.insert(node_id(2), report);
+    fixture.unreachable.insert(node_id(3));
+    let log = job_log(&fixture).expect("it warns");
+    assert!(log.contains("Bridge nobr does not exist on node2;"), "{log}");
 }
