@@ -37,6 +37,9 @@ pub enum MigrationBlocker {
     /// The hypervisor copies the disks of a running guest, and does not have this one.
     #[error("it does not have its local disk {index} yet; run `gnt-instance reboot`")]
     AddedDisk { index: u32 },
+    /// QEMU does not write the TPM's disk, so it cannot mirror it.
+    #[error("the state of a TPM cannot be copied while its guest runs; shut the instance down")]
+    TpmState,
     /// A node must not choose files, devices or addresses for another.
     #[error(
         "it runs with a {name} that is not configured, and that no job gave it; set that value, or \
@@ -103,6 +106,9 @@ fn find_in_settings(
     }
     let rules = instance.disk_template.rules();
     let needs_copies = rules.reach == Reach::Node && rules.kind != DiskKind::Fake;
+    if needs_copies && settings.sets_parameter("tpm") {
+        return Some(MigrationBlocker::TpmState);
+    }
     let added = instance.disks.iter().find(|disk| settings.disks().all(|uuid| uuid != disk.uuid));
     added.filter(|_| needs_copies).map(|disk| MigrationBlocker::AddedDisk { index: disk.index })
 }

@@ -142,6 +142,7 @@ fn check_running_guest(scope: &Scope<'_>, instance: &Instance, findings: &mut Fi
         // These are reported elsewhere, or are what the operator has chosen.
         MigrationBlocker::NotRunning
         | MigrationBlocker::GrowingDisk { .. }
+        | MigrationBlocker::TpmState
         | MigrationBlocker::Unsupported
         | MigrationBlocker::Passthrough => return,
     };

@@ -15,7 +15,7 @@ use crate::fixture::{Fixture, all_steps, lock_stages};
 use crate::samples::disks::{move_live, with_kvm};
 use crate::samples::firewall::with_rule_sets;
 use crate::samples::model::{connect, modify, op, with_movable};
-use crate::samples::{migrate, with_mirrored};
+use crate::samples::{migrate, shutdown, startup, with_mirrored};
 use crate::steps::guest;
 
 const SSH: &str = "in:accept,proto=tcp,port=22";
@@ -227,6 +227,20 @@ fn a_live_move_needs_a_guest_that_has_all_disks() {
     let added = json!({ "disks": [["add", { "size": 1024 }]] });
     let text = reconfigured(with_kvm(DiskTemplate::File), added).check_error(move_live()).1;
     assert!(text.contains("it does not have its local disk 1 yet"), "{text}");
+}
+
+#[test]
+fn a_live_copy_of_a_tpm_is_refused_in_the_prerequisites() {
+    let mut fixture = with_kvm(DiskTemplate::Plain);
+    fixture.run(shutdown());
+    let disks = json!([["add", -1, { "size": 4, "name": "tpmstate" }]]);
+    fixture.run(modify(json!({ "disks": disks, "hvparams": { "tpm": true } })));
+    fixture.seed += 1;
+    fixture.run(startup());
+    for op in [move_live(), modify(json!({ "disk_template": "file" }))] {
+        let text = fixture.check_error(op).1;
+        assert!(text.contains("the state of a TPM cannot be copied"), "{text}");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! their replicas. Every other conversion copies the data to new disks and removes the old ones
 //! last.
 
+use gantry_engine::guests::MigrationBlocker;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{DiskKind, NewDisk};
 use gantry_model::config::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Volume};
@@ -11,7 +12,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
-use gantry_model::params::HypervisorKind;
+use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
@@ -25,7 +26,7 @@ use crate::steps::links::RequiredSpace;
 use crate::steps::mirror::{Replicas, check_usable, discard_step};
 use crate::steps::wipe::wipe_chunks_steps;
 use crate::steps::{disk_sizes, guest, links, replica_checks};
-use crate::{node, wrong_input};
+use crate::{node, wrong_input, wrong_state};
 
 pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
     let problem = match op.disk_template {
@@ -167,6 +168,10 @@ pub(super) fn plan_change(
     plan.switches_disks = is_live(plan, new.disk_template);
     if plan.switches_disks {
         guest::check_not_running_elsewhere(state, facts, &plan.old, None)?;
+        let hvparams = guest::cluster(state)?.hvparams_of(&plan.old);
+        if matches!(hvparams, HvParams::Kvm(params) if params.tpm) {
+            return Err(wrong_state(format!("disk_template: {}", MigrationBlocker::TpmState)));
+        }
     } else {
         guest::check_stopped(state, facts, &plan.old, "change its disk template")?;
     }
