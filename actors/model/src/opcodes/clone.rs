@@ -26,7 +26,8 @@ opcode! {
         disk_template: Option<DiskTemplate>,
         /// The provider and its parameters, for template `ext`; by default those of the source.
         ext_params: BTreeMap<String, String>,
-        /// The network interfaces; `None` is those of the source, with new addresses.
+        /// Changes to the source's interfaces by index, and further interfaces. The clone gets new
+        /// addresses unless they are given here. With an empty list, it has no interfaces.
         nics: Option<Vec<NicRequest>>,
         /// Give the clone an empty TPM instead of a copy of the source's.
         new_tpm: bool,

@@ -49,7 +49,7 @@ pub(crate) struct Args {
     #[arg(short = 'e', long, value_name = "provider=NAME,KEY=VALUE,...",
         value_parser = parse_ext_params)]
     ext_params: Option<BTreeMap<String, String>>,
-    /// Give the clone network interface N, as in add; it then gets none of the source's
+    /// Change these keys of the source's network interface N, or add an interface
     #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic)]
     net: Vec<NicOption>,
     /// Create the clone without network interfaces

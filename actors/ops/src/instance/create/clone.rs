@@ -16,7 +16,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::opcodes::{InstanceClone, InstanceCreate};
+use gantry_model::opcodes::{InstanceClone, InstanceCreate, NicRequest};
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::MiB;
@@ -37,6 +37,8 @@ use crate::{Hook, HookEnv, HookStates, LogicalUnit, first_stage, wrong_input, wr
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     creation: super::Plan,
+    /// The merged NIC requests, which decide what address locks the job holds.
+    nics: Vec<NicRequest>,
     /// `None` if the disks hold no data.
     filling: Option<Filling>,
     /// Lines for the job log about what the clone does not get.
@@ -76,14 +78,15 @@ fn measured_request(
 
 /// Gives the clone's devices the addresses that they have in the source, so that the guest finds
 /// them. Its identity and its serial numbers stay new.
-fn copy_machine(op: &InstanceClone, source: &Instance, creation: &mut super::Plan) {
+fn copy_machine(source: &Instance, creation: &mut super::Plan) {
     let mut original = source.clone();
-    if op.nics.is_some() {
-        original.nics.clear();
-    }
+    let super::Plan { instance, spec, .. } = creation;
+    // NICs are paired by position. Those that only the clone has are placed anew.
+    let n_inherited = source.nics.iter().filter(|nic| !nic.is_for_communication()).count();
+    let added = instance.nics.iter().filter(|nic| !nic.is_for_communication()).skip(n_inherited);
+    original.nics.extend(added.cloned());
     // A creation adds the communication NIC after all others.
     original.nics.sort_by_key(Nic::is_for_communication);
-    let super::Plan { instance, spec, .. } = creation;
     instance.machine = original.machine_for_copy(instance);
     instance.machine = instance.placed_machine(&spec.hvparams);
 }
@@ -110,7 +113,8 @@ fn creates_disk(step: &Step) -> bool {
 impl Plan {
     /// The creation, as far as its steps, hooks and result depend on it.
     fn request(&self, op: &InstanceClone) -> InstanceCreate {
-        request::base(op, self.creation.instance.disk_template)
+        let base = request::base(op, self.creation.instance.disk_template);
+        InstanceCreate { nics: self.nics.clone(), ..base }
     }
 
     /// Returns the steps, and the fault of a copy that has failed and ends them early.
@@ -194,7 +198,7 @@ impl LogicalUnit for InstanceClone {
         // If this fails, the nodes were never queried; report the same error.
         request.facts(state)?;
         let mut creation = request.check(state, facts)?;
-        copy_machine(self, &source, &mut creation);
+        copy_machine(&source, &mut creation);
         creation.spec = guest::spec(state, &creation.instance, creation.spec.epoch)?;
         if self.start {
             allow_start(state, facts, &mut creation)?;
@@ -203,7 +207,7 @@ impl LogicalUnit for InstanceClone {
         // The copy overwrites the disks, and the filling wipes what remains.
         creation.wipes_disks = false;
         let notes = request::notes(self, guest::find(state, &self.instance_name)?, &source);
-        Ok(Plan { creation, filling, notes })
+        Ok(Plan { creation, nics: request.nics, filling, notes })
     }
 
     fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {

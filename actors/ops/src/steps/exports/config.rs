@@ -382,7 +382,12 @@ fn fill_nics(
     Ok(())
 }
 
-fn merge_nic(mut exported: NicRequest, requested: NicRequest, is_same_name: bool) -> NicRequest {
+/// Applies the keys of a `--net` option to the NIC of an export or of a clone's source.
+pub(crate) fn merge_nic(
+    mut exported: NicRequest,
+    requested: NicRequest,
+    is_same_name: bool,
+) -> NicRequest {
     let antispoof = exported.antispoof;
     let firewall = exported.firewall.take();
     let is_other_network = requested.network != exported.network;
@@ -391,20 +396,26 @@ fn merge_nic(mut exported: NicRequest, requested: NicRequest, is_same_name: bool
         exported = NicRequest {
             mac: exported.mac,
             name: exported.name,
-            ip: exported.ip.or(exported.ip6).map(|_| IpChoice::Pool),
+            ip: exported
+                .ip
+                .or(exported.ip6)
+                .filter(|ip| *ip != IpChoice::None)
+                .map(|_| IpChoice::Pool),
             ..NicRequest::default()
         };
     } else if leaves_network && (requested.link.is_some() || requested.network.is_some()) {
         exported = NicRequest { mac: exported.mac, name: exported.name, ..NicRequest::default() };
     }
-    let addresses = [requested.ip.or(exported.ip), requested.ip6.or(exported.ip6)];
-    let has_address = addresses.into_iter().flatten().any(|ip| ip != IpChoice::None);
-    let antispoof = if has_address { antispoof } else { antispoof.and(Some(AntiSpoof::Mac)) };
+    let ip = requested.ip.or(exported.ip);
+    let ip6 = requested.ip6.or(exported.ip6.filter(|_| requested.ip != Some(IpChoice::None)));
+    let has_address = [ip, ip6].into_iter().flatten().any(|choice| choice != IpChoice::None);
+    let lacks_address = antispoof == Some(AntiSpoof::Ip) && !has_address;
+    let antispoof = if lacks_address { Some(AntiSpoof::Mac) } else { antispoof };
     NicRequest {
         // As in Ganeti, `auto` keeps the exported MAC address if the instance keeps its name.
         mac: requested.mac.filter(|mac| mac != "auto" || !is_same_name).or(exported.mac),
-        ip: requested.ip.or(exported.ip),
-        ip6: requested.ip6.or(exported.ip6.filter(|_| requested.ip != Some(IpChoice::None))),
+        ip,
+        ip6,
         name: requested.name.or(exported.name),
         network: requested.network.or(exported.network),
         mode: requested.mode.or(exported.mode),

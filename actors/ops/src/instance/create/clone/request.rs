@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{ACCESS, Backing, DiskKind};
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
-use gantry_model::config::{Disk, DiskTemplate, Instance, Nic, OrDefault, OrNone};
+use gantry_model::config::{Disk, DiskTemplate, Instance, Nic, NicMode, OrDefault, OrNone};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::{DiskRequest, InstanceClone, InstanceCreate, IpChoice, NicRequest};
@@ -13,6 +13,7 @@ use gantry_model::params::RawHvParams;
 use gantry_model::tags::HOME_TAG_PREFIX;
 
 use crate::instance::create::{disks, mirrored};
+use crate::steps::exports::config::merge_nic;
 use crate::steps::{firmware, guest};
 use crate::wrong_input;
 
@@ -26,7 +27,6 @@ pub(super) fn base(op: &InstanceClone, template: DiskTemplate) -> InstanceCreate
         pnode: op.pnode.clone(),
         snode: op.snode.clone(),
         iallocator: op.iallocator.clone(),
-        nics: op.nics.clone().unwrap_or_default(),
         no_install: true,
         start: op.start,
         ignore_ipolicy: op.ignore_ipolicy,
@@ -48,17 +48,13 @@ pub(super) fn build(
             source.disk_template
         )));
     }
-    let nics = op.nics.clone().unwrap_or_else(|| {
-        let own = source.nics.iter().filter(|nic| !nic.is_for_communication());
-        own.map(|nic| nic_request(state, nic)).collect()
-    });
+    let nics = if has_nics(op) { nic_requests(op, state, source)? } else { Vec::new() };
     // A maintenance of the source's node would otherwise move the clone there.
     let tags = source.tags.iter().filter(|tag| !tag.starts_with(HOME_TAG_PREFIX));
     let mut request = InstanceCreate {
         disks: source.disks.iter().map(|disk| disk_request(op, template, disk)).collect(),
         nics,
-        instance_communication: op.nics.is_none()
-            && source.nics.iter().any(Nic::is_for_communication),
+        instance_communication: has_nics(op) && source.nics.iter().any(Nic::is_for_communication),
         hypervisor: Some(source.hypervisor()),
         hvparams: RawHvParams::from(&source.hvparams),
         beparams: source.beparams.clone(),
@@ -118,6 +114,58 @@ fn disk_request(op: &InstanceClone, template: DiskTemplate, disk: &Disk) -> Disk
     request
 }
 
+fn has_nics(op: &InstanceClone) -> bool {
+    op.nics.as_ref().is_none_or(|nics| !nics.is_empty())
+}
+
+/// Returns what `op` changes in the source's NIC with this index.
+fn requested_nic(op: &InstanceClone, index: usize) -> NicRequest {
+    op.nics.iter().flatten().nth(index).cloned().unwrap_or_default()
+}
+
+/// Returns the source's NICs with the changes of `op`, and those that `op` adds. The creation adds
+/// the communication NIC itself.
+fn nic_requests(
+    op: &InstanceClone,
+    state: &ClusterState,
+    source: &Instance,
+) -> Result<Vec<NicRequest>, Fault> {
+    let default_mode = guest::cluster(state)?.nicparams.mode;
+    let mut nics = Vec::new();
+    for (index, nic) in source.nics.iter().enumerate() {
+        let requested = requested_nic(op, index);
+        if nic.is_for_communication() {
+            if requested != NicRequest::default() {
+                return Err(wrong_input(format!(
+                    "interface {index} is for the metadata service and cannot be changed; --net \
+                     {} adds another one",
+                    source.nics.len()
+                )));
+            }
+            continue;
+        }
+        let mut inherited = nic_request(state, nic);
+        // As in an import, a NIC that joins a network trades its address for one from the pool.
+        if requested.requested_network().is_some() && nic.network.is_none() {
+            inherited.ip = nic.addresses().next().map(|_| IpChoice::Pool);
+        }
+        let merged = merge_nic(inherited, requested, false);
+        let mode = merged.mode.and_then(OrDefault::into_own).unwrap_or(default_mode);
+        let is_routed = mode == NicMode::Routed && merged.requested_network().is_none();
+        let has_address =
+            [merged.ip, merged.ip6].into_iter().flatten().any(|ip| ip != IpChoice::None);
+        if is_routed && !has_address {
+            return Err(wrong_input(format!(
+                "interface {index} is routed, so the clone needs an address of its own; add --net \
+                 {index}:ip=ADDRESS"
+            )));
+        }
+        nics.push(merged);
+    }
+    nics.extend(op.nics.iter().flatten().skip(source.nics.len()).cloned());
+    Ok(nics)
+}
+
 /// The same connection and firewall with a new MAC address. Only a network has a pool for new IP
 /// addresses.
 fn nic_request(state: &ClusterState, nic: &Nic) -> NicRequest {
@@ -129,7 +177,7 @@ fn nic_request(state: &ClusterState, nic: &Nic) -> NicRequest {
             mode: nic.nicparams.mode.map(OrDefault::Own),
             link: nic.nicparams.link.clone(),
             vlan: nic.nicparams.vlan.clone(),
-            antispoof: if nic.firewall.checks_source() { Some(AntiSpoof::Mac) } else { antispoof },
+            antispoof,
             ..request
         };
     };
@@ -156,7 +204,11 @@ pub(super) fn notes(op: &InstanceClone, original: &Instance, source: &Instance) 
         }
     }
     for (index, nic) in original.nics.iter().enumerate() {
-        if op.nics.is_none() && nic.addresses().next().is_some() && nic.network.is_none() {
+        let requested = requested_nic(op, index);
+        let is_decided = !has_nics(op)
+            || requested.ip.or(requested.ip6).is_some()
+            || requested.requested_network().is_some();
+        if !is_decided && nic.addresses().next().is_some() && nic.network.is_none() {
             lines.push(format!(
                 " - WARNING: Interface {index} gets no IP address, because it is in no network"
             ));

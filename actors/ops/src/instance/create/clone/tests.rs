@@ -4,6 +4,7 @@ use gantry_engine::jobs::NextStep;
 use gantry_model::config::DiskTemplate::{Drbd, Ext, File, Plain};
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::locks::LockName;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DiskClone, NodeCall};
@@ -109,6 +110,60 @@ fn a_clone_has_the_firewall_and_the_address_families_of_its_source() {
         assert_eq!(new.firewall, old.firewall);
         assert_eq!(new.ip6.is_some(), has_ip6);
         assert!(new.addresses().all(|ip| old.addresses().all(|other| other != ip)), "{new:?}");
+    }
+}
+
+/// `web1` has a routed interface with a firewall, and one in a network.
+fn with_routed_source() -> Fixture {
+    let mut fixture = with_network(Fixture::new());
+    fixture.run(op("FIREWALL_ADD", json!({ "name": "web" })));
+    let nics = json!([
+        { "mode": "routed", "link": "100", "ip": "203.0.113.6", "antispoof": "ip",
+          "firewall": "web" },
+        { "network": "net1", "ip": "pool" },
+    ]);
+    let mut source = with_nics(create(), nics);
+    source.start = false;
+    fixture.run(source);
+    fixture.seed += 1;
+    fixture
+}
+
+#[test]
+fn a_routed_clone_without_an_address_is_told_how_to_get_one() {
+    let (_, message) = with_routed_source().check_error(clone_op(json!({})));
+    assert!(message.ends_with("add --net 0:ip=ADDRESS"), "{message}");
+}
+
+#[test]
+fn a_requested_interface_changes_only_the_keys_that_it_names() {
+    let mut fixture = with_routed_source();
+    fixture.run(clone_op(json!({ "nics": [{ "ip": "203.0.113.7" }] })));
+    let old = &find(&fixture, "web1").nics;
+    let new = &find(&fixture, "web2").nics;
+    assert_eq!(new[0].ip, "203.0.113.7".parse().ok());
+    assert_eq!(new[0].nicparams, old[0].nicparams);
+    assert_eq!(new[0].firewall, old[0].firewall);
+    assert_eq!(new[1].network, old[1].network);
+}
+
+#[test]
+fn an_address_in_the_network_of_the_source_has_no_lock_to_keep() {
+    let op = clone_op(json!({ "nics": [{ "ip": "203.0.113.7" }, { "ip": "10.0.0.5" }] }));
+    let steps = all_steps(&op, &with_routed_source().check(&op).expect("not refused"));
+    let kept: Vec<_> = steps.into_iter().filter_map(|step| step.keeps).flatten().collect();
+    for (ip, is_kept) in [("203.0.113.7", true), ("10.0.0.5", false)] {
+        let lock = LockName::address(ip.parse().expect("an address"));
+        assert_eq!(kept.iter().any(|(name, _)| *name == lock), is_kept, "{ip}");
+    }
+}
+
+#[test]
+fn a_clone_can_have_more_interfaces_than_its_source_or_none() {
+    for (nics, n_nics) in [(json!([{ "ip": "203.0.113.7" }, {}, {}]), 3), (json!([]), 0)] {
+        let mut fixture = with_routed_source();
+        fixture.run(clone_op(json!({ "nics": nics })));
+        assert_eq!(find(&fixture, "web2").nics.len(), n_nics);
     }
 }
 
