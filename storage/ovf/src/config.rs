@@ -1,7 +1,7 @@
 //! Converts between a machine and the `config.ini` of an export.
 
 use gantry_model::config::exports::section::{
-    BACKEND, EXPORT, HYPERVISOR, HYPERVISOR_DEFAULTS, INSTANCE, OS,
+    BACKEND, EXPORT, HYPERVISOR, HYPERVISOR_DEFAULTS, INSTANCE, MACHINE, OS, SETTINGS,
 };
 use gantry_model::config::exports::{ExportConfig, OS_LABEL_KEY, RAW_OS, Section};
 use gantry_model::config::{DISKS_MAX, NICS_MAX};
@@ -43,6 +43,11 @@ pub(crate) fn write(machine: &Machine) -> ExportConfig {
         (OS, &machine.os_params),
     ] {
         config.sections.insert(name.to_owned(), section.clone());
+    }
+    for (name, section) in [(SETTINGS, &machine.settings), (MACHINE, &machine.stored)] {
+        if !section.is_empty() {
+            config.sections.insert(name.to_owned(), section.clone());
+        }
     }
     config.set(EXPORT, "version", "0");
     config.set(EXPORT, "compression", "none");
@@ -109,6 +114,8 @@ pub(crate) fn read(config: &ExportConfig) -> Result<Machine, ConfigError> {
         hv_params: section(HYPERVISOR),
         hv_defaults: section(HYPERVISOR_DEFAULTS),
         backend: backend.collect(),
+        settings: section(SETTINGS),
+        stored: section(MACHINE),
         template: text("disk_template"),
         tags: text("tags").unwrap_or_default().split_whitespace().map(str::to_owned).collect(),
         nics: (0..NICS_MAX).map_while(nic).collect(),

@@ -85,7 +85,7 @@ pub(crate) fn run(args: &ExportArgs, report: EventCallback<'_>) -> Result<PathBu
 fn describe_machine(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportError> {
     let mut machine = config::read(config)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
-    machine.name = name.map_err(MachineError::Name)?.into();
+    machine.rename(name.map_err(MachineError::Name)?.into());
     for name in ["vcpus", "maxmem"] {
         let value = machine.backend.get(name).and_then(|value| value.parse::<u32>().ok());
         value.filter(|value| *value > 0).ok_or(ExportError::MissingBackendParameter { name })?;

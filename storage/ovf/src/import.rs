@@ -48,7 +48,7 @@ pub(crate) fn run(
     options::apply(args, &mut machine)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
     let name = name.map_err(|error| OvfError::invalid(&ovf, MachineError::Name(error)))?;
-    machine.name = name.into();
+    machine.rename(name.into());
     machine.check().map_err(|error| OvfError::invalid(&ovf, error))?;
     render_config(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
     staging.check_free(&machine.name)?;

@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-use gantry_model::config::exports::Section;
+use gantry_model::config::exports::{ORIGINAL_NAME_KEY, Section};
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
 use gantry_model::config::{DISKS_MAX, NICS_MAX, NicMode, parse_mac};
 use gantry_model::names::{NameError, is_device_name};
@@ -39,6 +39,10 @@ pub(crate) struct Machine {
     /// know all of them.
     pub(crate) hv_defaults: Section,
     pub(crate) backend: Section,
+    /// Protection, notes, start order, snapshot schedule and limits. The cluster checks them.
+    pub(crate) settings: Section,
+    /// The stored machine: its identity, its board and its devices. The cluster checks it.
+    pub(crate) stored: Section,
     pub(crate) template: Option<String>,
     pub(crate) tags: Vec<String>,
     /// Each has the keys of [`NIC_FIELDS`]. The cluster chooses the values of missing keys.
@@ -138,6 +142,14 @@ fn is_parameter_name(name: &str) -> bool {
 }
 
 impl Machine {
+    /// Changes the name. The first name is recorded, so that the cluster can tell a copy.
+    pub(crate) fn rename(&mut self, name: String) {
+        let old_name = std::mem::replace(&mut self.name, name);
+        if old_name != self.name && !self.stored.is_empty() {
+            self.stored.entry(ORIGINAL_NAME_KEY.to_owned()).or_insert(old_name);
+        }
+    }
+
     /// Rejects what `gnt-backup import` would reject, before any disk is converted.
     pub(crate) fn check(&self) -> Result<(), MachineError> {
         let n_disks = self.disks.len();
@@ -165,7 +177,14 @@ impl Machine {
     }
 
     pub(crate) fn check_parameters(&self) -> Result<(), MachineError> {
-        let sections = [&self.os_params, &self.hv_params, &self.hv_defaults, &self.backend];
+        let sections = [
+            &self.os_params,
+            &self.hv_params,
+            &self.hv_defaults,
+            &self.backend,
+            &self.settings,
+            &self.stored,
+        ];
         match sections.into_iter().flat_map(Section::keys).find(|name| !is_parameter_name(name)) {
             Some(name) => Err(MachineError::ParameterName(name.clone())),
             None => Ok(()),

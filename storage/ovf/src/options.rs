@@ -73,6 +73,8 @@ pub(crate) fn apply(args: &ImportArgs, machine: &mut Machine) -> Result<(), OvfE
     }
     if is_diskless || !args.disk.is_empty() {
         machine.disks = parse_disks(&args.disk).map_err(usage("--disk"))?;
+        // New disks must not have the serial numbers of those that they replace.
+        machine.stored.retain(|key, _| !key.starts_with("disk"));
     }
     Ok(())
 }

@@ -43,6 +43,9 @@ pub mod section {
 /// This key marks an export of raw disks. Its value is the instance's OS, which may be empty.
 pub const OS_LABEL_KEY: &str = "os_label";
 
+/// The key in [`section::MACHINE`] with the instance's name before an OVF conversion changed it.
+pub const ORIGINAL_NAME_KEY: &str = "original_name";
+
 /// The OS name in an export of raw disks. Without an OS name, Ganeti reports success and leaves the
 /// disks empty.
 pub const RAW_OS: &str = "noop";

@@ -1,5 +1,6 @@
 //! Tests of what the operations on an instance do to the machine that its guest sees.
 
+use gantry_model::config::exports::ORIGINAL_NAME_KEY;
 use gantry_model::config::exports::section::{HYPERVISOR, MACHINE};
 use gantry_model::config::machine::{DeviceLabel, DiskDevice, Identity, Machine, PciAddress};
 use gantry_model::config::{DiskTemplate, GuestSpec, Instance};
@@ -161,6 +162,18 @@ fn an_import_under_another_name_is_a_copy_unless_it_is_told_otherwise() {
     };
     assert_is_copy(&import_as_web2(None), &before);
     assert_eq!(import_as_web2(Some(true)), before);
+}
+
+#[test]
+fn an_export_that_an_ovf_conversion_has_renamed_is_a_copy() {
+    let mut fixture = with_gaps();
+    let before = view(&fixture, "web1");
+    export_and_remove(&mut fixture);
+    for config in fixture.nodes.exports.values_mut() {
+        config.set(MACHINE, ORIGINAL_NAME_KEY, "db1");
+    }
+    run(&mut fixture, import(json!({})));
+    assert_is_copy(&view(&fixture, "web1"), &before);
 }
 
 #[test]

@@ -169,6 +169,8 @@ fn read_ganeti_section(section: Element<'_>) -> Result<Machine, DescriptorError>
         hv_params: hypervisor.child("Parameters").parameters(),
         hv_defaults: hypervisor.child("Defaults").parameters(),
         backend,
+        settings: section.child("Settings").parameters(),
+        stored: section.child("Machine").parameters(),
         template: explicit_value(section.text("DiskTemplate")),
         tags: tags.filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
         nics: section.child("Network").children_named("Nic").map(nic).collect(),

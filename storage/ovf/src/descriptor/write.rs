@@ -151,6 +151,8 @@ fn write_ganeti_section(xml: &mut XmlWriter, machine: &Machine) {
     write_optional(xml, "AutoBalance", machine.backend.get("auto_balance"));
     xml.write_leaf("gnt:Tags", &machine.tags.join(" "));
     write_parameters(xml, "gnt:Backend", &machine.backend);
+    write_parameters(xml, "gnt:Settings", &machine.settings);
+    write_parameters(xml, "gnt:Machine", &machine.stored);
     xml.open("gnt:OperatingSystem", &[]);
     // Ganeti passes the disks to the import script of this OS.
     xml.write_leaf("gnt:Name", gantry_model::config::exports::RAW_OS);

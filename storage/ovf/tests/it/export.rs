@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use gantry_model::config::exports::ExportConfig;
+
 use crate::fixture::{Fixture, content, list_names, read_config};
 
 const CONFIG: &str = "\
@@ -29,6 +31,50 @@ fn fixture() -> Fixture {
     fixture.write("in/one", content());
     fixture.run_shell("qemu-img create -f qcow2 -F raw -b one two; truncate -s 1M two three");
     fixture
+}
+
+/// An export with settings and a stored machine. It has no disks, so it needs no `qemu-img`.
+const DISKLESS_CONFIG: &str = "\
+[export]\nversion = 0\nos = noop\nos_label = debian
+[instance]\nname = db.example\nhypervisor = kvm\ndisk_count = 0
+[backend]\nvcpus = 1\nmaxmem = 512
+[gantry_settings]\nprotected = yes\nstart_order = 3\nnotes =  <a> & 5%%\n\t[os] \nlimit_net_in = 1M
+[gantry_machine]\nuuid = 6f1c2a34-0000-4000-8000-000000000001\nboard = {\"bridges\":[]}
+disk0 = {\"serial\":\"abc\"}
+";
+
+/// Converts [`DISKLESS_CONFIG`] to a package and back. Returns the old and the new `config.ini`.
+fn convert_diskless(export_options: &str, import_options: &str) -> (ExportConfig, ExportConfig) {
+    let mut fixture = Fixture::new();
+    fixture.write("in/config.ini", DISKLESS_CONFIG);
+    let package = fixture.run(&format!("export @in -f vmdk --ova {export_options}")).unwrap();
+    let export = fixture.run(&format!("import {} {import_options}", package.display())).unwrap();
+    (read_config(&fixture.path("in")), read_config(&export))
+}
+
+#[test]
+fn a_round_trip_keeps_the_settings_and_the_stored_machine() {
+    let (old, new) = convert_diskless("", "");
+    for name in ["gantry_settings", "gantry_machine"] {
+        assert_eq!(old.sections[name], new.sections[name]);
+    }
+}
+
+#[test]
+fn a_renamed_machine_records_its_first_name() {
+    for (export_options, import_options) in
+        [("--name a", ""), ("", "--name b"), ("--name a", "--name b")]
+    {
+        let (_, new) = convert_diskless(export_options, import_options);
+        assert_eq!(new.get("gantry_machine", "original_name"), Some("db.example"));
+    }
+}
+
+#[test]
+fn replaced_disks_lose_their_serial_numbers() {
+    let (_, new) = convert_diskless("", "-t diskless");
+    assert_eq!(new.get("gantry_machine", "disk0"), None);
+    assert!(new.get("gantry_machine", "uuid").is_some());
 }
 
 // covers: C259

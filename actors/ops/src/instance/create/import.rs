@@ -24,7 +24,7 @@ use crate::instance::checks::nics::all_addresses_lock;
 use crate::node::listing::{QueriedNodes, find_online};
 use crate::repository::{RepositoryTask, parse_backup_id};
 use crate::steps::disk_sizes::reads_as_zeros;
-use crate::steps::exports::machine::{ImportedMachine, read_identity};
+use crate::steps::exports::machine::{ImportedMachine, original_name, read_identity};
 use crate::steps::exports::{compression_level, config};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
@@ -286,10 +286,10 @@ pub(super) fn complete_opcode(
     let machine = ImportedMachine::read(state, &found.config, &filled)?;
     let is_copy = !machine.keeps_identity() && read_identity(&found.config)?.is_some();
     if is_copy && op.keep_identity.is_none() && filled.op.hypervisor == Some(HypervisorKind::Kvm) {
+        let original = original_name(&found.config, &filled).to_owned();
         filled.warnings.push(format!(
-            " - INFO: As a copy of {}, the machine gets a new identity; --identity keep prevents \
-             that",
-            filled.old_name
+            " - INFO: As a copy of {original}, the machine gets a new identity; --identity keep \
+             prevents that"
         ));
     }
     let import = Import {

@@ -2,8 +2,8 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
-use gantry_model::config::exports::ExportConfig;
 use gantry_model::config::exports::section::{EXPORT, HYPERVISOR, INSTANCE, MACHINE};
+use gantry_model::config::exports::{ExportConfig, ORIGINAL_NAME_KEY};
 use gantry_model::config::machine::{
     Attachment, Board, Controller, Devices, DiskDevice, Identity, NicDevice, PciAddress,
 };
@@ -66,6 +66,11 @@ pub(crate) fn read_identity(config: &ExportConfig) -> Result<Option<Identity>, F
     Ok(Some(Identity { uuid: Some(uuid), cloud_init_id, generation: None }))
 }
 
+/// Returns the name of the exported machine. An OVF conversion may have renamed the export.
+pub(crate) fn original_name<'a>(config: &'a ExportConfig, import: &'a CompletedImport) -> &'a str {
+    config.get(MACHINE, ORIGINAL_NAME_KEY).unwrap_or(&import.old_name)
+}
+
 /// Whether Ganeti has exported a kvm guest here. A converted OVF package names no source node.
 pub(super) fn is_ganeti_kvm_guest(config: &ExportConfig) -> bool {
     config.get(EXPORT, "source").is_some()
@@ -103,7 +108,8 @@ impl ImportedMachine {
             return Err(wrong_input("keep_identity: this export does not record an identity"));
         }
         machine.identity = exported.filter(|identity| {
-            let is_same = || is_same_machine(state, &import.op, &import.old_name, identity);
+            let is_same =
+                || is_same_machine(state, &import.op, original_name(config, import), identity);
             import.op.keep_identity.unwrap_or_else(is_same)
         });
         machine.keeps_serials |= machine.identity.is_some();
