@@ -20,7 +20,7 @@ pub fn find_nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
 }
 
 /// The prefixes of a name that end before a dot, and the full name. Each is a valid abbreviation.
-fn abbreviations(name: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn abbreviations(name: &str) -> impl Iterator<Item = &str> {
     let dots = name.match_indices('.').map(|(at, _)| at);
     dots.chain(std::iter::once(name.len())).map(|end| &name[..end])
 }

@@ -5,7 +5,7 @@ use gantry_model::errors::{FaultCode, FaultDetail};
 use gantry_model::query::Resource;
 
 use crate::error::{CommandError, Failure};
-use crate::spelling::find_nearest;
+use crate::spelling::{abbreviations, find_nearest};
 
 /// Adds "did you mean" hints to an error about unknown names or fields. If the cluster cannot be
 /// queried, the error is returned unchanged.
@@ -26,12 +26,19 @@ pub async fn suggest_names(
     let (Some(client), Some((resource, typed))) = (client, typed) else { return error };
     let Ok(names) = client.list_column::<String>(resource, "name", &[]).await else { return error };
     let known: Vec<&str> = names.iter().map(String::as_str).collect();
-    typed.iter().filter(|name| !known.contains(&name.as_str())).fold(error, |error, name| {
+    typed.iter().filter(|name| !is_known(resource, name, &known)).fold(error, |error, name| {
         match find_nearest(name, &known) {
             Some(near) => error.hint(format!("did you mean '{near}'?")),
             None => error,
         }
     })
+}
+
+/// Whether the cluster accepts this name, in which case the error is about something else.
+fn is_known(resource: Resource, name: &str, known: &[&str]) -> bool {
+    let may_abbreviate = matches!(resource, Resource::Instance | Resource::Node);
+    let mut short_names = known.iter().flat_map(|full| abbreviations(full));
+    known.contains(&name) || (may_abbreviate && short_names.any(|short| short == name))
 }
 
 /// The unknown field names in an error about `--output` or a filter.
@@ -57,4 +64,17 @@ async fn suggest_fields(
         Some(near) => error.hint(format!("did you mean '{near}'?")),
         None => error,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_valid_abbreviation_needs_no_correction() {
+        let known = ["web1.example"];
+        assert!(is_known(Resource::Instance, "web1", &known));
+        assert!(!is_known(Resource::Instance, "web", &known));
+        assert!(!is_known(Resource::Group, "web1", &known));
+    }
 }

@@ -50,7 +50,7 @@ fn a_new_default_is_pending_through_a_migration_until_a_restart() {
         wait_for_field(&cluster, "needs_restart", json!(false)).await;
         let change = ClusterSetParams { beparams: Some(vcpus(2)), ..ClusterSetParams::default() };
         let log = format!("{:?}", client.run_ok(change).await.log);
-        assert!(log.contains("get the new be/vcpus at their next restart: web1"), "{log}");
+        assert!(log.contains("configured be/vcpus of these running instances: web1"), "{log}");
         client.run_ok(ops::migrate("web1")).await;
         let pending = json!([{ "name": "be/vcpus", "running": "1", "configured": "2" }]);
         wait_for_field(&cluster, "pending_changes.details", pending).await;
@@ -58,6 +58,20 @@ fn a_new_default_is_pending_through_a_migration_until_a_restart() {
         client.run_ok(ops::reboot("web1", RebootType::Hard)).await;
         wait_for_field(&cluster, "pending_changes", json!([])).await;
         cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn reverting_a_default_announces_no_change_of_the_guest() {
+    simulate(async {
+        let cluster = with_web1().await;
+        let client = cluster.client();
+        let change =
+            |count| ClusterSetParams { beparams: Some(vcpus(count)), ..Default::default() };
+        client.run_ok(change(2)).await;
+        let log = format!("{:?}", client.run_ok(change(1)).await.log);
+        assert!(log.contains("A guest that runs with other values keeps them"), "{log}");
+        wait_for_field(&cluster, "pending_changes", json!([])).await;
     });
 }
 

@@ -186,6 +186,24 @@ fn an_import_beside_its_renamed_original_is_a_copy() {
 }
 
 #[test]
+fn keeping_the_identity_warns_only_beside_the_original() {
+    for has_original in [true, false] {
+        let mut fixture = with_gaps();
+        run(&mut fixture, export(json!({ "remove_instance": !has_original })));
+        fixture.seed += 1;
+        let copy: OpCode = import(json!({
+            "instance_name": "web2",
+            "src_path": "web1",
+            "keep_identity": true,
+            "nics": [{ "mac": "generate" }],
+        }));
+        let steps = all_steps(&copy, &fixture.check(&copy).expect("accepted"));
+        let log: String = steps.into_iter().filter_map(|step| step.log_message).collect();
+        assert_eq!(log.contains("web1 has the same machine UUID"), has_original, "{log}");
+    }
+}
+
+#[test]
 fn a_disk_of_an_imported_instance_keeps_its_serial_while_it_is_detached() {
     let mut fixture = with_devices();
     export_and_remove(&mut fixture);

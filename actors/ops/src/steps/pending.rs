@@ -18,7 +18,8 @@ pub(crate) fn changed_settings(old: &GuestSpec, new: &GuestSpec) -> Vec<String> 
 }
 
 /// Returns a line for the job log if `change` alters the settings of instances that are marked up.
-/// No node is asked, because defaults must be changeable while nodes are down.
+/// No node is asked, because defaults must be changeable while nodes are down. So the line
+/// cannot claim that anything is pending: the guests may already run with the new values.
 pub(crate) fn affected_guests_note(
     state: &ClusterState,
     change: impl FnOnce(&mut ClusterState),
@@ -40,7 +41,8 @@ pub(crate) fn affected_guests_note(
         }
     }
     Some(format!(
-        " - INFO: These running instances get the new {} at their next restart: {}; \
+        " - INFO: This changes the configured {} of these running instances: {}. A guest that \
+         runs with other values keeps them until its next restart; \
          `gnt-instance list -o +pending_changes` shows what waits",
         format_names(settings)?,
         format_names(instances)?

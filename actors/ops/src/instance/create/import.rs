@@ -284,6 +284,7 @@ pub(super) fn complete_opcode(
         ));
     }
     let machine = ImportedMachine::read(state, &found.config, &filled)?;
+    filled.warnings.extend(machine.duplicate_warning(state));
     let is_copy = !machine.keeps_identity() && read_identity(&found.config)?.is_some();
     if is_copy && op.keep_identity.is_none() && filled.op.hypervisor == Some(HypervisorKind::Kvm) {
         let original = original_name(&found.config, &filled).to_owned();

@@ -188,6 +188,16 @@ impl ImportedMachine {
         self.identity.is_some()
     }
 
+    /// Returns a line for the job log if another instance has the identity that this one keeps.
+    pub(crate) fn duplicate_warning(&self, state: &ClusterState) -> Option<String> {
+        let other = find_by_identity(state, self.identity.as_ref()?)?;
+        Some(format!(
+            " - WARNING: Instance {} has the same machine UUID, so software that relies on it may \
+             confuse the two guests; --identity new avoids that",
+            other.name
+        ))
+    }
+
     /// Changes the machine of the new instance, whose effective parameters are `hvparams`. It keeps
     /// its new generation id.
     pub(crate) fn apply(&self, instance: &mut Instance, hvparams: &HvParams) {
@@ -221,9 +231,11 @@ fn is_same_machine(
     old_name: &str,
     exported: &Identity,
 ) -> bool {
-    let has_original = state
-        .instances
-        .values()
-        .any(|other| Some(other.machine.identity.effective_uuid(other.uuid)) == exported.uuid);
+    let has_original = find_by_identity(state, exported).is_some();
     !has_original && (op.instance_name.as_str() == old_name || op.mode == CreateMode::RemoteImport)
+}
+
+fn find_by_identity<'a>(state: &'a ClusterState, identity: &Identity) -> Option<&'a Instance> {
+    let mut instances = state.instances.values().map(|instance| &**instance);
+    instances.find(|other| Some(other.machine.identity.effective_uuid(other.uuid)) == identity.uuid)
 }
