@@ -7,20 +7,29 @@
 //! a guest reserves its `maxmem`. A running guest that has less reserves only its `minmem`, because
 //! the point of ballooning is to leave the rest to other guests.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_model::config::{AdminState, Instance};
+use gantry_model::config::{AdminState, Cluster, Instance};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::params::BackendParams;
+use gantry_model::rpc::memory_table::MemoryTable;
 use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 
 use crate::state::ClusterState;
 
 /// The memory reservations of the instances that should be running, by primary node.
-#[derive(Clone, Debug, Default)]
-pub struct MemoryReservations(BTreeMap<NodeUuid, Vec<Reservation>>);
+#[derive(Clone, Default)]
+pub struct MemoryReservations {
+    /// The instances that `by_node` was derived from.
+    instances: OrdMap<InstanceUuid, Arc<Instance>>,
+    default_minmem: u32,
+    default_maxmem: u32,
+    /// The `maxmem` of each instance that is marked up.
+    by_node: OrdMap<NodeUuid, Arc<MemoryTable>>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Reservation {
@@ -29,62 +38,128 @@ struct Reservation {
     maxmem: MiB,
 }
 
+/// The reservations as of the last applied entry, so that no start has to visit all instances.
+///
+/// It only saves time: [`MemoryReservations::new`] adds whatever has changed since. It is therefore
+/// not stored, and does not count when states are compared.
+#[derive(Clone, Default)]
+pub struct ReservationCache(MemoryReservations);
+
+impl ReservationCache {
+    pub(crate) fn update(
+        &mut self,
+        instances: &OrdMap<InstanceUuid, Arc<Instance>>,
+        cluster: Option<&Cluster>,
+    ) {
+        self.0.update(instances, cluster);
+    }
+}
+
+impl PartialEq for ReservationCache {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for ReservationCache {}
+
+impl std::fmt::Debug for ReservationCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ReservationCache").finish_non_exhaustive()
+    }
+}
+
 impl MemoryReservations {
-    /// Collects the reservations on all nodes.
+    /// Returns the reservations on all nodes.
     #[must_use]
     pub fn new(state: &ClusterState) -> Self {
-        Self::collect(state, |_| true)
-    }
-
-    fn collect(state: &ClusterState, includes_node: impl Fn(NodeUuid) -> bool) -> Self {
-        let mut reservations = Self::default();
-        for instance in state.instances.values().filter(|instance| includes_node(instance.primary))
-        {
-            if instance.admin_state == AdminState::Up {
-                let minmem = min_memory(state, instance);
-                let maxmem = max_memory(state, instance);
-                let reservation = Reservation { instance: instance.uuid, minmem, maxmem };
-                reservations.0.entry(instance.primary).or_default().push(reservation);
-            }
-        }
+        let mut reservations = state.reservation_cache.0.clone();
+        reservations.update(&state.instances, state.cluster.as_deref());
         reservations
     }
 
-    fn reservations_on(&self, node: NodeUuid) -> impl Iterator<Item = Reservation> + '_ {
-        self.0.get(&node).into_iter().flatten().copied()
+    /// Visits only the instances that have changed, unless the default `maxmem` has changed.
+    fn update(
+        &mut self,
+        instances: &OrdMap<InstanceUuid, Arc<Instance>>,
+        cluster: Option<&Cluster>,
+    ) {
+        let default_maxmem = default_max_memory(cluster);
+        if default_maxmem != self.default_maxmem {
+            *self = Self { default_maxmem, ..Self::default() };
+        }
+        self.default_minmem = default_min_memory(cluster);
+        let before = std::mem::replace(&mut self.instances, instances.clone());
+        for item in before.diff(instances) {
+            match item {
+                DiffItem::Add(_, new) => self.reserve(new),
+                DiffItem::Remove(_, old) => self.release(old),
+                DiffItem::Update { old: (_, old), new: (_, new) } => {
+                    self.release(old);
+                    self.reserve(new);
+                }
+            }
+        }
+    }
+
+    fn reserve(&mut self, instance: &Instance) {
+        if instance.admin_state == AdminState::Up {
+            let maxmem = instance.beparams.maxmem.unwrap_or(self.default_maxmem);
+            let table = self.by_node.entry(instance.primary).or_default();
+            Arc::make_mut(table).set(instance.uuid, Some(MiB(u64::from(maxmem))));
+        }
+    }
+
+    fn release(&mut self, instance: &Instance) {
+        let Some(table) = self.by_node.get_mut(&instance.primary) else { return };
+        Arc::make_mut(table).set(instance.uuid, None);
+        if table.is_empty() {
+            self.by_node.remove(&instance.primary);
+        }
+    }
+
+    fn reservation(&self, instance: InstanceUuid, maxmem: MiB) -> Reservation {
+        let minmem = self.instances.get(&instance).and_then(|found| found.beparams.minmem);
+        let minmem = MiB(u64::from(minmem.unwrap_or(self.default_minmem)));
+        Reservation { instance, minmem, maxmem }
+    }
+
+    fn find(&self, node: NodeUuid, instance: InstanceUuid) -> Option<Reservation> {
+        let maxmem = self.by_node.get(&node)?.get(instance)?;
+        Some(self.reservation(instance, maxmem))
+    }
+
+    /// The reservations that may be outstanding. A guest that has its `maxmem` needs no more.
+    fn unfulfilled(&self, node: NodeUuid, info: &NodeInfo) -> Vec<Reservation> {
+        let Some(table) = self.by_node.get(&node) else { return Vec::new() };
+        let different = table.difference(&info.memory_guests).into_iter();
+        different.map(|(instance, maxmem)| self.reservation(instance, maxmem)).collect()
     }
 
     /// Returns the total `maxmem` of the instances that should run on a node.
     #[must_use]
     pub fn total_maxmem(&self, node: NodeUuid) -> MiB {
-        MiB(self.reservations_on(node).map(|reservation| reservation.maxmem.0).sum())
+        self.by_node.get(&node).map_or(MiB(0), |table| table.total())
     }
 
     /// Returns the memory that a node has left for an additional instance.
     #[must_use]
     pub fn free_memory(&self, node: NodeUuid, info: &NodeInfo) -> MiB {
-        MiB(info.memory_free.0.saturating_sub(outstanding_mib(self.reservations_on(node), info)))
+        let outstanding = outstanding_mib(self.unfulfilled(node, info).into_iter(), info);
+        MiB(info.memory_free.0.saturating_sub(outstanding))
     }
 }
 
 /// Returns the total `maxmem` of the instances that should run on a node.
 #[must_use]
 pub fn reserved_memory(state: &ClusterState, node: NodeUuid) -> MiB {
-    let is_up_on_node = |instance: &&Arc<Instance>| {
-        instance.primary == node && instance.admin_state == AdminState::Up
-    };
-    MiB(state
-        .instances
-        .values()
-        .filter(is_up_on_node)
-        .map(|instance| max_memory(state, instance).0)
-        .sum())
+    MemoryReservations::new(state).total_maxmem(node)
 }
 
 /// Returns the memory that a node has left for an additional instance.
 #[must_use]
 pub fn free_memory(state: &ClusterState, node: NodeUuid, info: &NodeInfo) -> MiB {
-    MemoryReservations::collect(state, |other| other == node).free_memory(node, info)
+    MemoryReservations::new(state).free_memory(node, info)
 }
 
 /// Returns the memory available to an instance that starts on or migrates to a node and needs
@@ -101,16 +176,13 @@ pub fn free_memory_for(
     instance: InstanceUuid,
     needed: MiB,
 ) -> MiB {
-    let reservations = MemoryReservations::collect(state, |other| other == node);
+    let reservations = MemoryReservations::new(state);
     // A leftover guest from an earlier run is removed before the instance starts.
-    let leftover = info.memory_guests.get(&instance).copied().unwrap_or_default();
+    let leftover = info.memory_guests.get(instance).unwrap_or_default();
     let unused = info.memory_free.0 + leftover.0;
-    let others =
-        reservations.reservations_on(node).filter(|reservation| reservation.instance != instance);
-    match reservations
-        .reservations_on(node)
-        .find(|reservation| reservation.instance == instance && reservation.maxmem >= needed)
-    {
+    let unfulfilled = reservations.unfulfilled(node, info).into_iter();
+    let others = unfulfilled.filter(|reservation| reservation.instance != instance);
+    match reservations.find(node, instance).filter(|own| own.maxmem >= needed) {
         None => MiB(unused.saturating_sub(outstanding_mib(others, info))),
         Some(own) => {
             let at_minmem = others.map(|other| Reservation { maxmem: other.minmem, ..other });
@@ -139,15 +211,8 @@ pub fn is_covered_by_reservation(
 
 /// Returns the reserved memory, in MiB, that the guests do not have yet.
 fn outstanding_mib(reservations: impl Iterator<Item = Reservation>, info: &NodeInfo) -> u64 {
-    // Reservations and guests are both ordered by id, so one pass over them replaces a search for
-    // each of thousands of guests.
-    let mut guests = info.memory_guests.iter().peekable();
-    let mut guest_memory = |instance| {
-        while guests.next_if(|(guest, _)| **guest < instance).is_some() {}
-        guests.next_if(|(guest, _)| **guest == instance).map(|(_, memory)| memory.0)
-    };
-    let shortfall = |reservation: Reservation| match guest_memory(reservation.instance) {
-        Some(memory) => reservation.minmem.0.saturating_sub(memory),
+    let shortfall = |reservation: Reservation| match info.memory_guests.get(reservation.instance) {
+        Some(memory) => reservation.minmem.0.saturating_sub(memory.0),
         None => reservation.maxmem.0,
     };
     reservations.map(shortfall).sum()
@@ -156,15 +221,16 @@ fn outstanding_mib(reservations: impl Iterator<Item = Reservation>, info: &NodeI
 /// Returns the effective `minmem` of an instance.
 #[must_use]
 pub fn min_memory(state: &ClusterState, instance: &Instance) -> MiB {
-    let inherited = || state.cluster.as_ref().map(|cluster| cluster.beparams.minmem);
-    let minmem = instance.beparams.minmem.or_else(inherited);
-    MiB(u64::from(minmem.unwrap_or_else(|| BackendParams::default().minmem)))
+    let inherited = || default_min_memory(state.cluster.as_deref());
+    MiB(u64::from(instance.beparams.minmem.unwrap_or_else(inherited)))
 }
 
-fn max_memory(state: &ClusterState, instance: &Instance) -> MiB {
-    let inherited = || state.cluster.as_ref().map(|cluster| cluster.beparams.maxmem);
-    let maxmem = instance.beparams.maxmem.or_else(inherited);
-    MiB(u64::from(maxmem.unwrap_or_else(|| BackendParams::default().maxmem)))
+fn default_min_memory(cluster: Option<&Cluster>) -> u32 {
+    cluster.map_or_else(|| BackendParams::default().minmem, |cluster| cluster.beparams.minmem)
+}
+
+fn default_max_memory(cluster: Option<&Cluster>) -> u32 {
+    cluster.map_or_else(|| BackendParams::default().maxmem, |cluster| cluster.beparams.maxmem)
 }
 
 #[cfg(test)]
@@ -203,6 +269,29 @@ mod tests {
         assert_eq!(free_for_instance(&state, &info, 3), 4_000);
         assert_eq!(MemoryReservations::new(&state).total_maxmem(node_id(1)), MiB(2_000));
         assert_eq!(free_memory(&state, node_id(2), &info), MiB(5_000));
+    }
+
+    #[test]
+    fn applying_an_entry_leaves_no_instance_for_a_start_to_visit() {
+        let (state, info) = node_with(&[1, 2, 3], &[(1, 1_000), (2, 1_000)], 5_000);
+        let cached = &state.reservation_cache.0;
+        assert!(cached.instances.ptr_eq(&state.instances));
+        assert_eq!(cached.unfulfilled(node_id(1), &info).len(), 1);
+    }
+
+    #[test]
+    fn reservations_follow_changes_that_the_cache_has_not_seen() {
+        let (mut state, _) = node_with(&[1, 2, 3], &[], 0);
+        let reserved =
+            |state: &ClusterState| [1, 2].map(|number| reserved_memory(state, node_id(number)).0);
+        state.instances.remove(&instance_id(1));
+        let moved = Arc::make_mut(state.instances.get_mut(&instance_id(2)).expect("added"));
+        moved.primary = node_id(2);
+        moved.beparams.maxmem = None;
+        let inherited = state.cluster.as_ref().expect("initialized").beparams.maxmem;
+        assert_eq!(reserved(&state), [1_000, u64::from(inherited)]);
+        Arc::make_mut(state.cluster.as_mut().expect("initialized")).beparams.maxmem = 77;
+        assert_eq!(reserved(&state), [1_000, 77]);
     }
 
     #[test]

@@ -408,7 +408,7 @@ pub(crate) async fn measure_node(
         memory_free: resources.memory_free,
         memory_huge_free: MiB::from_bytes_floor(machine.memory_huge_free_bytes),
         memory_node: resources.memory_node,
-        memory_guests: resources.memory_guests,
+        memory_guests: resources.memory_guests.into(),
         pools: storage.pools,
         disk_problems: storage.disk_problems,
         storage_problems: storage.problems,

@@ -100,6 +100,7 @@ impl ClusterState {
                 Ok(Applied::Done)
             }),
         };
+        self.reservation_cache.update(&self.instances, self.cluster.as_deref());
         outcome.unwrap_or_else(Applied::Refused)
     }
 

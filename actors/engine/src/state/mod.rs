@@ -95,6 +95,7 @@ pub use workflows::{
 };
 
 pub use self::networks::NO_NETWORK;
+use crate::memory::ReservationCache;
 
 /// Maximum number of unfinished jobs. Each takes an actor and a record of a few KiB. The limit fits
 /// what scripts submit at once on a large cluster, but keeps a runaway script from filling memory.
@@ -209,6 +210,9 @@ pub struct ClusterState {
     pub workflows: OrdMap<WorkflowId, Arc<WorkflowRecord>>,
     /// The most recently assigned workflow id.
     pub last_workflow: WorkflowId,
+    /// Derived from `instances`. Read it through [`crate::memory::MemoryReservations`].
+    #[serde(skip)]
+    pub reservation_cache: ReservationCache,
 }
 
 impl ClusterState {

@@ -2,6 +2,7 @@
 
 pub mod calls;
 pub mod facts;
+pub mod memory_table;
 pub mod progress;
 pub mod report;
 pub mod size_limits;

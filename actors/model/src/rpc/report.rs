@@ -14,6 +14,7 @@ use crate::config::running::GuestSettings;
 use crate::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use crate::names::InstanceName;
 use crate::params::HypervisorKind;
+use crate::rpc::memory_table::MemoryTable;
 use crate::units::{MiB, Timestamp};
 use crate::verify::Problem;
 
@@ -29,7 +30,7 @@ pub struct NodeInfo {
     /// Memory used by the node itself.
     pub memory_node: MiB,
     /// Memory that each guest on the node may use.
-    pub memory_guests: BTreeMap<InstanceUuid, MiB>,
+    pub memory_guests: MemoryTable,
     /// The storage pools and their capacity.
     pub pools: Vec<PoolReport>,
     /// The disks on this node that are not healthy.

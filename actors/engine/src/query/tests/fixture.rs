@@ -31,7 +31,7 @@ pub(super) fn info(memory_free: u64) -> NodeInfo {
         memory_total: MiB(4096),
         memory_free: MiB(memory_free),
         memory_node: MiB(512),
-        memory_guests: BTreeMap::new(),
+        memory_guests: Default::default(),
         disk_problems: BTreeMap::new(),
         storage_problems: Vec::new(),
         pools: vec![PoolReport {
