@@ -409,6 +409,7 @@ pub(crate) async fn measure_node(
         memory_huge_free: MiB::from_bytes_floor(machine.memory_huge_free_bytes),
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests.into(),
+        memory_changes: None,
         pools: storage.pools,
         disk_problems: storage.disk_problems,
         storage_problems: storage.problems,

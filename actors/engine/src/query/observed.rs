@@ -138,9 +138,14 @@ impl ObservedState {
                         self.replace(node, observed);
                     }
                 }
-                event => match self.nodes.get(&node) {
+                mut event => match self.nodes.get(&node) {
                     Some(known) if known.boot == boot => {
                         if number == known.next_seq {
+                            if let ReportEvent::Info(info) = &mut event
+                                && !info.restore_memory_guests(&known.info.memory_guests)
+                            {
+                                return ReportAck::Full;
+                            }
                             self.apply_event(node, event);
                         } else if number > known.next_seq {
                             return ReportAck::Next(known.next_seq);

@@ -14,7 +14,8 @@ use crate::config::running::GuestSettings;
 use crate::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use crate::names::InstanceName;
 use crate::params::HypervisorKind;
-use crate::rpc::memory_table::MemoryTable;
+use crate::rpc::memory_table::{MemoryChanges, MemoryTable};
+use crate::rpc::size_limits::GUESTS_MAX;
 use crate::units::{MiB, Timestamp};
 use crate::verify::Problem;
 
@@ -31,6 +32,10 @@ pub struct NodeInfo {
     pub memory_node: MiB,
     /// Memory that each guest on the node may use.
     pub memory_guests: MemoryTable,
+    /// Replaces `memory_guests` on the way to a receiver that has an earlier table. The receiver
+    /// calls [`NodeInfo::restore_memory_guests`] before anything else reads this struct.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_changes: Option<Box<MemoryChanges>>,
     /// The storage pools and their capacity.
     pub pools: Vec<PoolReport>,
     /// The disks on this node that are not healthy.
@@ -69,6 +74,26 @@ pub struct PoolReport {
 }
 
 impl NodeInfo {
+    /// Replaces `memory_guests` with its changes since `base`, if those are fewer.
+    pub fn reduce_memory_guests(&mut self, base: &MemoryTable) {
+        let changes = self.memory_guests.changes_since(base);
+        let n_guests = self.memory_guests.len();
+        if changes.entries.len() < n_guests && n_guests <= GUESTS_MAX {
+            self.memory_guests = MemoryTable::default();
+            self.memory_changes = Some(Box::new(changes));
+        }
+    }
+
+    /// Reverses [`Self::reduce_memory_guests`]. Returns `false` if the sender has used another
+    /// base, or if the result has more than [`GUESTS_MAX`] guests. Discard the measurement then.
+    #[must_use]
+    pub fn restore_memory_guests(&mut self, base: &MemoryTable) -> bool {
+        let Some(changes) = self.memory_changes.take() else { return true };
+        let Some(restored) = base.with_changes(&changes) else { return false };
+        self.memory_guests = restored;
+        self.memory_guests.len() <= GUESTS_MAX
+    }
+
     /// The pool of the cluster's default disk template, as in Ganeti. Shared storage belongs to no
     /// single node, so templates that use it are skipped.
     #[must_use]
@@ -173,7 +198,8 @@ pub enum ReportEvent {
         /// a guest is also in `guests`, that entry has its last known state.
         unreadable: Vec<UnreadableGuest>,
     },
-    /// The node's resources have changed.
+    /// The node's resources have changed. The memory of the guests may be given as the changes
+    /// since the previous `Info` or `Full`.
     Info(NodeInfo),
     /// A guest is new or has changed.
     Guest(GuestReport),

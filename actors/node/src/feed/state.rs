@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ReportAck;
+use gantry_model::rpc::memory_table::MemoryTable;
 use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 
 /// The maximum number of events that may wait for the master. Beyond this they are dropped, and a
@@ -112,6 +113,8 @@ enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedState {
     info: NodeInfo,
+    /// The memory of the guests as the master has it before it applies the last queued measurement.
+    memory_base: MemoryTable,
     guests: BTreeMap<InstanceUuid, Arc<GuestReport>>,
     unreadable: BTreeMap<InstanceUuid, UnreadableGuest>,
     /// Events that the master has not acknowledged. The last one has the number `next - 1`.
@@ -140,6 +143,7 @@ impl FeedState {
         let guests = index_by_instance(guests);
         Self {
             info,
+            memory_base: MemoryTable::default(),
             guests,
             unreadable: unreadable.into_iter().map(|guest| (guest.instance, guest)).collect(),
             queue: VecDeque::new(),
@@ -218,13 +222,17 @@ impl FeedState {
         &self.info
     }
 
-    fn on_info(&mut self, info: NodeInfo) {
-        self.info = info.clone();
+    fn on_info(&mut self, mut info: NodeInfo) {
+        let earlier = std::mem::replace(&mut self.info, info.clone());
         // Replace an unsent measurement. Without a master, measurements would fill the queue.
         let first = self.next - self.queue.len() as u64;
         let n_sent = self.sent_below.saturating_sub(first) as usize;
         let unsent = self.queue.iter_mut().skip(n_sent);
         let previous = unsent.rev().find(|event| matches!(event, ReportEvent::Info(_)));
+        if previous.is_none() {
+            self.memory_base = earlier.memory_guests;
+        }
+        info.reduce_memory_guests(&self.memory_base);
         match previous {
             Some(event) => *event = ReportEvent::Info(info),
             None => self.enqueue(ReportEvent::Info(info)),

@@ -109,6 +109,40 @@ fn one_report_is_in_flight_at_a_time_and_later_events_are_batched() {
     assert_eq!(expect_report(&rest), (3, 2, &events[..]));
 }
 
+/// A measurement of the guests with these numbers.
+fn info_with_guests(numbers: std::ops::Range<u8>) -> NodeInfo {
+    let memory_guests = numbers.map(|number| (instance(number), MiB(4))).collect();
+    NodeInfo { memory_guests, ..info(1) }
+}
+
+#[test]
+fn a_measurement_carries_the_changes_since_the_last_one_that_was_sent() {
+    let mut feed = FeedState::new(info_with_guests(0..100), vec![], vec![], 0);
+    let (attempt, ..) = expect_report(&feed.step(FeedEvent::Reconnected));
+    // The second one replaces the first, which waits for the answer to the full report.
+    feed.step(FeedEvent::Info(info_with_guests(0..101)));
+    feed.step(FeedEvent::Info(info_with_guests(1..101)));
+    let effects = feed.step(ack_event(attempt, 1));
+    let [ReportEvent::Info(sent)] = expect_report(&effects).2 else { panic!("{effects:?}") };
+    assert!(sent.memory_guests.is_empty());
+    assert_eq!(sent.memory_changes.as_ref().map(|changes| changes.entries.len()), Some(2));
+    let mut received = sent.clone();
+    assert!(received.restore_memory_guests(&info_with_guests(0..100).memory_guests));
+    assert_eq!(received, info_with_guests(1..101));
+}
+
+#[test]
+fn a_new_master_gets_the_memory_of_all_guests() {
+    let mut feed = acknowledged_feed();
+    feed.step(FeedEvent::Info(info_with_guests(0..100)));
+    feed.step(FeedEvent::Info(info_with_guests(0..101)));
+    let effects = feed.step(FeedEvent::NewMaster);
+    let [ReportEvent::Full { info: sent, .. }] = expect_report(&effects).2 else {
+        panic!("{effects:?}")
+    };
+    assert_eq!(*sent, info_with_guests(0..101));
+}
+
 #[test]
 fn unchanged_state_is_not_reported_again() {
     let mut feed = acknowledged_feed();

@@ -32,6 +32,7 @@ pub(super) fn info(memory_free: u64) -> NodeInfo {
         memory_free: MiB(memory_free),
         memory_node: MiB(512),
         memory_guests: Default::default(),
+        memory_changes: None,
         disk_problems: BTreeMap::new(),
         storage_problems: Vec::new(),
         pools: vec![PoolReport {

@@ -56,6 +56,25 @@ fn events_after_a_gap_are_ignored_and_the_gap_is_requested() {
 }
 
 #[test]
+fn changes_of_guest_memory_are_applied_only_to_the_measurement_that_they_follow() {
+    let measured = |n_guests: u8| {
+        let guests = (1..=n_guests).map(|number| (instance_id(number), MiB(4)));
+        NodeInfo { memory_guests: guests.collect(), ..info(1) }
+    };
+    let reduced = |n_before: u8, n_guests: u8| {
+        let mut sent = measured(n_guests);
+        sent.reduce_memory_guests(&measured(n_before).memory_guests);
+        ReportEvent::Info(sent)
+    };
+    let mut observed = ObservedState::default();
+    let events = vec![full(vec![]), reduced(0, 5), reduced(5, 6)];
+    assert_eq!(report(&mut observed, 0, events), ReportAck::Next(3));
+    assert_eq!(report(&mut observed, 2, vec![reduced(5, 6)]), ReportAck::Next(3));
+    assert_eq!(report(&mut observed, 3, vec![reduced(7, 8)]), ReportAck::Full);
+    assert_eq!(observed.node(node_id(1)).expect("known").info, measured(6));
+}
+
+#[test]
 fn duplicate_events_change_nothing() {
     let mut observed = ObservedState::default();
     let gone = || ReportEvent::Gone { instance: instance_id(1), signal: None };
