@@ -29,9 +29,7 @@ use crate::calls::{
 };
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
-
-/// A snapshot of the node's guests. Every job asks for them, so the reports are shared.
-pub(crate) type Guests = Arc<[Arc<GuestReport>]>;
+use crate::feed::KnownGuests;
 
 /// How long collecting a fact may take before it is logged as slow. Most take milliseconds; a lower
 /// value logs every slow run of LVM.
@@ -44,7 +42,7 @@ const REPLY_MARGIN: Duration = Duration::from_millis(500);
 pub(crate) async fn gather(
     env: Arc<NodeEnv>,
     queries: Vec<FactQuery>,
-    known_guests: Guests,
+    known_guests: KnownGuests,
     deadline: Instant,
 ) -> Result<Vec<Fact>, Fault> {
     let started_at = Instant::now();
@@ -52,7 +50,7 @@ pub(crate) async fn gather(
     let own_deadline = deadline - REPLY_MARGIN.min(time_left / 10);
     let answer = |query: FactQuery| {
         let task = query.description();
-        let answering = answer_query(Arc::clone(&env), query, Arc::clone(&known_guests));
+        let answering = answer_query(Arc::clone(&env), query, known_guests.clone());
         async move {
             let answered = tokio::time::timeout_at(own_deadline, answering).await;
             let seconds = started_at.elapsed().as_secs();
@@ -70,7 +68,7 @@ pub(crate) async fn gather(
 
 /// Answers one query. If the answer cannot be determined, it is *no* with a reason, because a
 /// logical unit must not decide on a guess.
-async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fact {
+async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGuests) -> Fact {
     let answer = match &query {
         FactQuery::Node => measure_node(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
         FactQuery::Guest { instance, hypervisor } => {
@@ -229,13 +227,12 @@ async fn query_guests(env: &NodeEnv) -> Result<Fact, Fault> {
 async fn can_run(
     env: &NodeEnv,
     spec: &GuestSpec,
-    known_guests: &[Arc<GuestReport>],
+    known_guests: &KnownGuests,
 ) -> Result<Fact, Fault> {
-    let has_same_name = |guest: &GuestReport| {
-        guest.name == spec.name && guest.instance != spec.instance && !guest.state.has_ended()
-    };
+    let mut namesakes = known_guests.named(&spec.name);
+    namesakes.retain(|guest| guest.instance != spec.instance && !guest.state.has_ended());
     // The list may be slightly stale, and contain the guest of an instance that was just removed.
-    for guest in known_guests.iter().filter(|guest| has_same_name(guest)) {
+    for guest in namesakes {
         let found = query_guest(env, guest.hypervisor, guest.instance).await;
         if !matches!(found, Ok(Fact::Guest(None))) {
             return Ok(negative_fact(format!(
@@ -357,7 +354,7 @@ async fn query_resources(env: &NodeEnv, kernel: &KernelView) -> Result<Resources
 /// within `version_timeout` is left out.
 pub(crate) async fn measure_node(
     env: &NodeEnv,
-    guests: Guests,
+    guests: KnownGuests,
     version_timeout: Duration,
 ) -> Result<NodeInfo, Fault> {
     let attempted = "measure the node";
@@ -381,9 +378,9 @@ pub(crate) async fn measure_node(
         let memory = |guest: &GuestReport| {
             occupied(guest).map(|bytes| GuestMemory::new(guest, MiB::from_bytes_floor(bytes)))
         };
-        machine.measure().map(|measurement| {
-            (measurement, guests.iter().map(AsRef::as_ref).filter_map(memory).collect::<Vec<_>>())
-        })
+        machine
+            .measure()
+            .map(|measurement| (measurement, guests.iter().filter_map(memory).collect::<Vec<_>>()))
     };
     let measured = env.run_quick("measure the machine", measure).await;
     let measured = measured.map_err(|error| pool_fault(&error, attempted))?;

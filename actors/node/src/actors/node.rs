@@ -31,7 +31,7 @@ use super::hypervisor::AllGuests;
 use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call};
 use crate::env::NodeEnv;
 use crate::facts;
-use crate::feed::{FeedEvent, FeedState};
+use crate::feed::{FeedEvent, FeedState, KnownGuests};
 
 /// Initial and maximum backoff when adopting guests fails at startup. Shorter delays would flood
 /// the log; longer ones would keep the node out of the cluster for longer.
@@ -151,7 +151,7 @@ impl NodeActor {
     }
 
     /// All guests, as last seen.
-    pub(super) fn guests(&self) -> facts::Guests {
+    pub(super) fn guests(&self) -> KnownGuests {
         self.feed.as_ref().map(FeedState::shared_guests).unwrap_or_default()
     }
 }
@@ -163,7 +163,7 @@ async fn discover_node(env: Arc<NodeEnv>) -> Result<NodeInfo, Fault> {
         handle.wait_until_adopted().await?;
     }
     let known = env.hypervisor_actors.last_known_guests();
-    let guests = known.guests.into_iter().map(Arc::new).collect();
+    let guests = known.guests.into_iter().collect();
     facts::measure_node(&env, guests, facts::STARTUP_VERSION_TIMEOUT).await
 }
 

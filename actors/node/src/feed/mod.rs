@@ -5,10 +5,12 @@
 //! node actor drives it. The feed does not know which node is the master, because the path
 //! `/cluster` is routed there.
 
+mod guests;
 mod state;
 #[cfg(test)]
 mod tests;
 
+pub use guests::KnownGuests;
 pub use state::{
     BACKOFF_FIRST, BACKOFF_MAX, BATCH_EVENTS_MAX, FeedEffect, FeedEvent, FeedState,
     NOT_A_MEMBER_DELAY, QUEUE_EVENTS_MAX,

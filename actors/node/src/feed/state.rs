@@ -11,13 +11,14 @@
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ReportAck;
 use gantry_model::rpc::memory_table::MemoryTable;
 use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
+
+use super::KnownGuests;
 
 /// The maximum number of events that may wait for the master. Beyond this they are dropped, and a
 /// full report is sent instead. Starting 1,000 guests makes about 3,000 events. A lower value sends
@@ -115,7 +116,7 @@ pub struct FeedState {
     info: NodeInfo,
     /// The memory of the guests as the master has it before it applies the last queued measurement.
     memory_base: MemoryTable,
-    guests: BTreeMap<InstanceUuid, Arc<GuestReport>>,
+    guests: KnownGuests,
     unreadable: BTreeMap<InstanceUuid, UnreadableGuest>,
     /// Events that the master has not acknowledged. The last one has the number `next - 1`.
     queue: VecDeque<ReportEvent>,
@@ -140,7 +141,7 @@ impl FeedState {
         unreadable: Vec<UnreadableGuest>,
         first: u64,
     ) -> Self {
-        let guests = index_by_instance(guests);
+        let guests = guests.into_iter().collect();
         Self {
             info,
             memory_base: MemoryTable::default(),
@@ -189,19 +190,19 @@ impl FeedState {
 
     /// All guests, as last seen.
     pub fn guests(&self) -> impl Iterator<Item = &GuestReport> {
-        self.guests.values().map(AsRef::as_ref)
+        self.guests.iter()
     }
 
     /// Like [`Self::guests`], for a task that outlives the next event.
     #[must_use]
-    pub fn shared_guests(&self) -> Arc<[Arc<GuestReport>]> {
-        self.guests.values().cloned().collect()
+    pub fn shared_guests(&self) -> KnownGuests {
+        self.guests.clone()
     }
 
     /// A guest, as last seen.
     #[must_use]
     pub fn guest(&self, instance: InstanceUuid) -> Option<&GuestReport> {
-        self.guests.get(&instance).map(AsRef::as_ref)
+        self.guests.get(instance)
     }
 
     /// The guests whose state could not be read at the last try.
@@ -240,14 +241,14 @@ impl FeedState {
     }
 
     fn on_guest(&mut self, report: GuestReport) {
-        let previous = self.guests.insert(report.instance, Arc::new(report.clone()));
-        if previous.as_deref() != Some(&report) {
+        if self.guests.get(report.instance) != Some(&report) {
+            self.guests.insert(report.clone());
             self.enqueue(ReportEvent::Guest(report));
         }
     }
 
     fn on_gone(&mut self, instance: InstanceUuid, signal: Option<i32>) {
-        if self.guests.remove(&instance).is_some() {
+        if self.guests.remove(instance) {
             self.enqueue(ReportEvent::Gone { instance, signal });
         }
     }
@@ -274,13 +275,13 @@ impl FeedState {
         self.unreadable = unreadable;
         let current = index_by_instance(guests);
         let is_gone =
-            |key: &&InstanceUuid| !current.contains_key(key) && !self.unreadable.contains_key(key);
-        let gone: Vec<_> = self.guests.keys().filter(is_gone).copied().collect();
+            |key: &InstanceUuid| !current.contains_key(key) && !self.unreadable.contains_key(key);
+        let gone: Vec<_> = self.guests().map(|guest| guest.instance).filter(is_gone).collect();
         for instance in gone {
             self.on_gone(instance, None);
         }
         for report in current.into_values() {
-            self.on_guest(Arc::unwrap_or_clone(report));
+            self.on_guest(report);
         }
     }
 
@@ -391,6 +392,6 @@ impl FeedState {
     }
 }
 
-fn index_by_instance(guests: Vec<GuestReport>) -> BTreeMap<InstanceUuid, Arc<GuestReport>> {
-    guests.into_iter().map(|report| (report.instance, Arc::new(report))).collect()
+fn index_by_instance(guests: Vec<GuestReport>) -> BTreeMap<InstanceUuid, GuestReport> {
+    guests.into_iter().map(|report| (report.instance, report)).collect()
 }
