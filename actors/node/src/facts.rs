@@ -71,6 +71,9 @@ pub(crate) async fn gather(
 async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGuests) -> Fact {
     let answer = match &query {
         FactQuery::Node => measure_node(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
+        FactQuery::NodeMemory => {
+            measure_memory(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node)
+        }
         FactQuery::Guest { instance, hypervisor } => {
             query_guest(&env, *hypervisor, *instance).await
         }
@@ -357,6 +360,22 @@ pub(crate) async fn measure_node(
     guests: KnownGuests,
     version_timeout: Duration,
 ) -> Result<NodeInfo, Fault> {
+    let info = measure_memory(env, guests, version_timeout).await?;
+    let storage = env.storage_actors.measure().await;
+    Ok(NodeInfo {
+        pools: storage.pools,
+        disk_problems: storage.disk_problems,
+        storage_problems: storage.problems,
+        ..info
+    })
+}
+
+/// Like [`measure_node`], without the storage.
+async fn measure_memory(
+    env: &NodeEnv,
+    guests: KnownGuests,
+    version_timeout: Duration,
+) -> Result<NodeInfo, Fault> {
     let attempted = "measure the node";
     let machine = Arc::clone(&env.machine);
     let mut healthy = BTreeMap::new();
@@ -399,7 +418,6 @@ pub(crate) async fn measure_node(
         .filter(|hypervisor| hypervisor.capabilities().live_migration.is_some());
     let kernel = KernelView { machine, guests };
     let resources = query_resources(env, &kernel).await?;
-    let storage = env.storage_actors.measure().await;
     Ok(NodeInfo {
         memory_total: resources.memory_total,
         memory_free: resources.memory_free,
@@ -407,9 +425,9 @@ pub(crate) async fn measure_node(
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests.into(),
         memory_changes: None,
-        pools: storage.pools,
-        disk_problems: storage.disk_problems,
-        storage_problems: storage.problems,
+        pools: Vec::new(),
+        disk_problems: BTreeMap::new(),
+        storage_problems: Vec::new(),
         cpus: resources.cpus,
         booted: Timestamp(machine.boot_time_seconds * 1_000_000),
         boot_id: Uuid::from_u128(machine.boot_id),

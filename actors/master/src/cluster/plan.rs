@@ -227,6 +227,7 @@ fn is_about_running_guest(query: &FactQuery, facts: &Facts) -> bool {
 fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'static str> {
     match query {
         FactQuery::Node
+        | FactQuery::NodeMemory
         | FactQuery::BootId
         | FactQuery::Guest { .. }
         | FactQuery::Movable { .. }

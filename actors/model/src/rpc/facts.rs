@@ -34,6 +34,9 @@ pub const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum FactQuery {
     /// The node's resources.
     Node,
+    /// Like `Node`, without the pools and the problems of disks and storage. It asks no storage
+    /// backend, so it is cheaper and does not wait for one that hangs.
+    NodeMemory,
     /// The id of the machine's current boot. Works even if the node's disk has failed.
     BootId,
     /// The address that a host name resolves to on the node.
@@ -128,6 +131,7 @@ impl FactQuery {
     pub fn description(&self) -> &'static str {
         match self {
             Self::Node => "measure its memory and storage",
+            Self::NodeMemory => "measure its memory",
             Self::BootId => "read the id of its boot",
             Self::Host { .. } => "resolve a host name",
             Self::Guest { .. } | Self::Movable { .. } | Self::Guests | Self::CallOutput { .. } => {
@@ -285,6 +289,8 @@ macro_rules! typed_queries {
 typed_queries! {
     /// [`FactQuery::Node`].
     node() -> NodeInfo = FactQuery::Node, Fact::Node(info) => info;
+    /// [`FactQuery::NodeMemory`].
+    node_memory() -> NodeInfo = FactQuery::NodeMemory, Fact::Node(info) => info;
     /// [`FactQuery::Guest`].
     guest(instance: InstanceUuid, hypervisor: HypervisorKind) -> Option<GuestReport>
         = FactQuery::Guest { instance, hypervisor }, Fact::Guest(report) => report;

@@ -85,7 +85,7 @@ impl LogicalUnit for InstanceReboot {
         let node = guest::primary(state, instance)?;
         let spec = guest::spec(state, instance, state.next_epoch(instance))?;
         let mut queries = vec![
-            (node.uuid, FactQuery::Node),
+            (node.uuid, FactQuery::NodeMemory),
             (node.uuid, guest::guest_query(instance)),
             (node.uuid, TypedQuery::can_run(cdrom::spec_for_query(&spec)).into()),
         ];

@@ -112,7 +112,7 @@ impl LogicalUnit for InstanceStartup {
         let effective = with_temporary_params(self, instance)?;
         let spec = guest::spec(state, &effective, state.next_epoch(instance))?;
         let mut queries = vec![
-            (node.uuid, FactQuery::Node),
+            (node.uuid, FactQuery::NodeMemory),
             (node.uuid, guest::guest_query(instance)),
             (node.uuid, TypedQuery::can_run(cdrom::spec_for_query(&spec)).into()),
         ];

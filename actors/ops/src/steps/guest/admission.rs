@@ -4,10 +4,12 @@ use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{GuestSpec, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::Step;
 use gantry_model::params::HvParams;
-use gantry_model::rpc::facts::{Facts, TypedQuery};
+use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
+use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 
 use crate::require_answer;
@@ -23,6 +25,15 @@ pub(crate) fn check_memory(
     Ok(MiB(require_free_memory(state, facts, node, spec, spec.memory)?.0 - spec.memory.0))
 }
 
+/// The query with which the job has asked for the memory of this node.
+fn memory_query(facts: &Facts, node: NodeUuid) -> TypedQuery<NodeInfo> {
+    if facts.get(node, &FactQuery::NodeMemory).is_some() {
+        TypedQuery::node_memory()
+    } else {
+        TypedQuery::node()
+    }
+}
+
 /// Returns the memory that the node has free for the guest, or fails if it is below `min_memory`.
 fn require_free_memory(
     state: &ClusterState,
@@ -31,7 +42,7 @@ fn require_free_memory(
     spec: &GuestSpec,
     min_memory: MiB,
 ) -> Result<MiB, Fault> {
-    let info = require_answer(facts, node, &TypedQuery::node())?;
+    let info = require_answer(facts, node, &memory_query(facts, node.uuid))?;
     let free = memory::free_memory_for(state, node.uuid, info, spec.instance, spec.memory);
     // `mem_path` may be a hugetlbfs or a tmpfs, so either kind of memory will do.
     let free = match &spec.hvparams {
@@ -92,7 +103,7 @@ pub(crate) fn is_memory_reservable(
     if matches!(&spec.hvparams, HvParams::Kvm(params) if !params.mem_path.is_empty()) {
         return false;
     }
-    facts.answer(instance.primary, &TypedQuery::node()).is_some_and(|info| {
+    facts.answer(instance.primary, &memory_query(facts, instance.primary)).is_some_and(|info| {
         memory::is_covered_by_reservation(state, instance.primary, info, instance, spec.memory)
     })
 }
