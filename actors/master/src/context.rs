@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::down_nodes::DownNodes;
+use crate::job::guest_memory::GuestMemoryCache;
 use crate::keys::data_key::DataKeys;
 use crate::lock_waits::LockWaits;
 use crate::reconcilers::master_ip::MasterIpHandle;
@@ -141,6 +142,8 @@ pub(crate) struct MasterContext {
     pub(crate) master_ip: MasterIpHandle,
     /// Nodes that jobs should not wait for.
     pub(crate) down_nodes: DownNodes,
+    /// What each node has last told a job about the memory of its guests.
+    pub(crate) guest_memory: GuestMemoryCache,
 }
 
 impl MasterContext {

@@ -10,6 +10,7 @@
 mod call_output;
 pub(crate) mod expected;
 mod expedite;
+pub(crate) mod guest_memory;
 pub mod hosting;
 mod master_handle;
 mod nodes;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::cluster::ClusterActor;
 use crate::context::{COMMIT_TIMEOUT, MasterConfig, MasterContext};
 use crate::down_nodes::DownNodes;
+use crate::job::guest_memory::GuestMemoryCache;
 use crate::locks::LockActor;
 use crate::reconcilers;
 use crate::reconcilers::master_ip;
@@ -73,6 +74,7 @@ impl Master {
             data_keys: Arc::default(),
             master_ip: MasterIpHandle::default(),
             down_nodes: DownNodes::start(),
+            guest_memory: GuestMemoryCache::default(),
         };
         crate::keys::cluster_key::bootstrap(&context).await;
         let for_cluster = context.clone();

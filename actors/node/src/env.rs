@@ -16,6 +16,7 @@ use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, BlockingError, Platform, System};
 use gantry_storage::{Content, StorageRegistry};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::actors::StorageActors;
@@ -23,6 +24,7 @@ use crate::actors::hypervisor::HypervisorActors;
 use crate::actors::services::{ActorHandle, BackupsActor, DownloadsActor, Supervisor, Transfers};
 use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
+use crate::facts::SentTables;
 use crate::failpoints::CrashPoints;
 use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
@@ -66,6 +68,8 @@ pub(crate) struct NodeEnv {
     pub(crate) reported: watch::Sender<bool>,
     /// Notified when a call has changed the node's free resources.
     pub(crate) resources_changed: Notify,
+    /// A cache that keeps the answers to jobs short.
+    pub(crate) sent_tables: Mutex<SentTables>,
     /// The actor that keeps the sockets which interrupt test delays.
     pub(crate) delays: ActorHandle<DelaySockets>,
     /// The actor that buffers the output of long calls.
@@ -120,6 +124,7 @@ impl NodeEnv {
             feed_next: AtomicU64::new(0),
             reported: watch::Sender::new(false),
             resources_changed: Notify::new(),
+            sent_tables: Mutex::default(),
             delays: ActorHandle::default(),
             call_output: Default::default(),
             transfers: Transfers::default(),

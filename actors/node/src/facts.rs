@@ -3,6 +3,7 @@
 //! Queries change nothing, except that one creates a delay's socket, which expires if it is unused.
 
 mod allocator;
+mod sent_tables;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+pub(crate) use self::sent_tables::SentTables;
 use crate::actors::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT};
 use crate::calls::{
     query_disk_capacity, query_mirror_state, query_repository, query_volumes, storage_units,
@@ -73,6 +75,17 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGu
         FactQuery::Node => measure_node(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
         FactQuery::NodeMemory => {
             measure_memory(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node)
+        }
+        FactQuery::NodeSince { base, with_storage } => {
+            let measured = if *with_storage {
+                measure_node(&env, known_guests, VERSION_TIMEOUT).await
+            } else {
+                measure_memory(&env, known_guests, VERSION_TIMEOUT).await
+            };
+            measured.map(|mut info| {
+                env.sent_tables.lock().reduce(&mut info, *base);
+                Fact::Node(info)
+            })
         }
         FactQuery::Guest { instance, hypervisor } => {
             query_guest(&env, *hypervisor, *instance).await

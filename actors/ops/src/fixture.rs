@@ -399,7 +399,7 @@ impl Fixture {
             return Fact::Unreachable { reason: "no route".into() };
         }
         match query {
-            FactQuery::Node | FactQuery::NodeMemory => {
+            FactQuery::Node | FactQuery::NodeMemory | FactQuery::NodeSince { .. } => {
                 let mut info = self.info_overrides.get(&node).unwrap_or(&self.info).clone();
                 let on_node = self.nodes.guests.values();
                 let on_node = on_node

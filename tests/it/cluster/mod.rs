@@ -25,6 +25,7 @@ mod levels;
 mod lifecycle;
 mod local_override;
 mod locks;
+mod many_guests;
 mod many_jobs;
 mod master_ip;
 mod panics;

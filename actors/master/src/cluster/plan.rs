@@ -228,6 +228,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
     match query {
         FactQuery::Node
         | FactQuery::NodeMemory
+        | FactQuery::NodeSince { .. }
         | FactQuery::BootId
         | FactQuery::Guest { .. }
         | FactQuery::Movable { .. }

@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::{MasterConfig, MasterContext};
 use crate::down_nodes::DownNodes;
 use crate::job::JobActor;
+use crate::job::guest_memory::GuestMemoryCache;
 use crate::reconcilers::master_ip::MasterIpHandle;
 use crate::reconcilers::membership::{UNRESPONSIVE_AFTER, membership_from_repr};
 use crate::requests::SharedRequests;
@@ -181,6 +182,7 @@ pub(crate) struct JobHost {
     system: System,
     store: Store,
     config: MasterConfig,
+    guest_memory: GuestMemoryCache,
     running: BTreeMap<Placement, Reply<Result<(), Fault>>>,
 }
 
@@ -196,7 +198,8 @@ pub fn spawn_job_host(
     let parts = (system.clone(), store.clone(), config.clone());
     let make = move || {
         let (system, store, config) = parts.clone();
-        JobHost { system, store, config, running: BTreeMap::new() }
+        let guest_memory = GuestMemoryCache::default();
+        JobHost { system, store, config, guest_memory, running: BTreeMap::new() }
     };
     system.spawn(job_host_path(), control_thread_options(), make).map(drop)
 }
@@ -241,6 +244,7 @@ impl Handler<HostJob> for JobHost {
             keyless_candidates: Arc::default(),
             master_ip: MasterIpHandle::default(),
             down_nodes: DownNodes::default(),
+            guest_memory: self.guest_memory.clone(),
         };
         let trace = ctx.delivery().trace.map(|trace| trace.trace);
         let job_host = ctx.local();

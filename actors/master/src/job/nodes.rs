@@ -118,10 +118,11 @@ pub(crate) async fn gather_facts(
         let agent = context.system.remote::<GatherFacts>(node.into(), node_path(node));
         let context = &context;
         async move {
-            let opened = match secrets::unseal_queries(context, &queries).await {
+            let mut opened = match secrets::unseal_queries(context, &queries).await {
                 Ok(opened) => opened,
                 Err(fault) => return (node, queries, Ok(Err(fault))),
             };
+            let base = context.guest_memory.ask_for_changes(node, &mut opened);
             let ask_within = |limit| agent.ask(GatherFacts { queries: opened.clone() }, limit);
             let ask = || async {
                 // Without the short timeout, every job would hold its locks for a dead node.
@@ -152,6 +153,9 @@ pub(crate) async fn gather_facts(
                 !queries.contains(&FactQuery::DelaySocket) && started.elapsed() < FACTS_TIMEOUT;
             if matches!(answer, Err(AskError::Unknown(_))) && may_repeat {
                 answer = ask().await;
+            }
+            if let Ok(Ok(facts)) = &mut answer {
+                context.guest_memory.restore(node, &base, facts);
             }
             (node, queries, answer)
         }

@@ -14,6 +14,7 @@ use crate::hooks::HookScripts;
 use crate::ids::{InstanceUuid, NodeUuid};
 use crate::names::InstanceName;
 use crate::params::HypervisorKind;
+use crate::rpc::memory_table::Fingerprint;
 use crate::rpc::report::{GuestReport, NodeInfo};
 use crate::storage_units::{ProviderReport, StorageKind, StorageUnit, VolumeReport};
 use crate::units::{MiB, Timestamp};
@@ -37,6 +38,9 @@ pub enum FactQuery {
     /// Like `Node`, without the pools and the problems of disks and storage. It asks no storage
     /// backend, so it is cheaper and does not wait for one that hangs.
     NodeMemory,
+    /// The form in which the master sends `Node` and `NodeMemory`; logical units never use it. The
+    /// answer may give the memory of the guests as the changes since `base`.
+    NodeSince { base: Fingerprint, with_storage: bool },
     /// The id of the machine's current boot. Works even if the node's disk has failed.
     BootId,
     /// The address that a host name resolves to on the node.
@@ -130,8 +134,10 @@ impl FactQuery {
     #[must_use]
     pub fn description(&self) -> &'static str {
         match self {
-            Self::Node => "measure its memory and storage",
-            Self::NodeMemory => "measure its memory",
+            Self::Node | Self::NodeSince { with_storage: true, .. } => {
+                "measure its memory and storage"
+            }
+            Self::NodeMemory | Self::NodeSince { with_storage: false, .. } => "measure its memory",
             Self::BootId => "read the id of its boot",
             Self::Host { .. } => "resolve a host name",
             Self::Guest { .. } | Self::Movable { .. } | Self::Guests | Self::CallOutput { .. } => {

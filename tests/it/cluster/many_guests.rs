@@ -1,0 +1,91 @@
+//! Tests that a node with many guests sends no more per start, and still accounts for its memory.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use gantry_link::sim::{TraceEvent, TraceKind};
+use gantry_model::errors::FaultCode;
+use gantry_model::opcodes::InstanceCreate;
+use gantry_runtime::simulate;
+use gantry_tests::{MachineNumber, SimCluster, ops};
+use gantry_wire::NodeId;
+
+const FIRST: MachineNumber = MachineNumber(1);
+const SECOND: MachineNumber = MachineNumber(2);
+
+fn create(name: &str, memory_mib: u32) -> InstanceCreate {
+    let mut op = ops::create(name, SECOND);
+    op.beparams.minmem = Some(memory_mib);
+    op.beparams.maxmem = Some(memory_mib);
+    op.ignore_ipolicy = true;
+    op
+}
+
+async fn add_guests(cluster: &SimCluster, numbers: Range<u32>) {
+    for number in numbers {
+        cluster.client().run_ok(create(&format!("small{number}"), 128)).await;
+    }
+}
+
+/// The sizes of the largest messages that the second node has sent for a start.
+#[derive(Debug)]
+struct LargestMessages {
+    answer_bytes: usize,
+    report_bytes: usize,
+}
+
+async fn measure_start(cluster: &SimCluster) -> LargestMessages {
+    cluster.client().run_ok(ops::shutdown("small0")).await;
+    // Longer than the node takes to report its earlier changes.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let n_earlier = cluster.trace().len();
+    let node: NodeId = cluster.node(SECOND).into();
+    let largest = |is_counted: fn(&TraceEvent) -> bool| {
+        let events = cluster.trace().into_iter().skip(n_earlier);
+        let sent = events.filter(|event| event.from == node && is_counted(event));
+        sent.map(|event| event.bytes).max().expect("the node has sent such a message")
+    };
+    cluster.client().run_ok(ops::startup("small0")).await;
+    let answer_bytes = largest(|event| event.kind == TraceKind::Reply);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let report_bytes = largest(|event| event.message == "cluster.report");
+    LargestMessages { answer_bytes, report_bytes }
+}
+
+#[test]
+fn the_messages_of_a_start_do_not_grow_with_the_number_of_guests() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        add_guests(&cluster, 0..8).await;
+        let few = measure_start(&cluster).await;
+        add_guests(&cluster, 8..48).await;
+        let many = measure_start(&cluster).await;
+        // A list of the further guests would take 800 bytes.
+        let margin = 200;
+        assert!(many.answer_bytes <= few.answer_bytes + margin, "{few:?} {many:?}");
+        assert!(many.report_bytes <= few.report_bytes + margin, "{few:?} {many:?}");
+    });
+}
+
+#[test]
+fn memory_is_counted_exactly_after_the_node_or_the_master_has_restarted() {
+    simulate(async {
+        let mut cluster = SimCluster::new(1, 2).await;
+        // These take 5 of the node's 48 GiB.
+        add_guests(&cluster, 0..40).await;
+        cluster.client().run_ok(create("large", 43 * 1024)).await;
+        cluster.client().run_ok(InstanceCreate { start: false, ..create("spare", 128) }).await;
+        for machine in [SECOND, FIRST] {
+            cluster.crash(machine);
+            cluster.restart(machine).await;
+            let client = cluster.client();
+            let refused = client.submit_and_wait(ops::startup("spare")).await;
+            let code = refused.fault.map(|fault| fault.code);
+            assert_eq!(code, Some(FaultCode::InsufficientResources));
+            client.run_ok(ops::shutdown("small0")).await;
+            client.run_ok(ops::startup("spare")).await;
+            client.run_ok(ops::shutdown("spare")).await;
+            client.run_ok(ops::startup("small0")).await;
+        }
+    });
+}
