@@ -164,7 +164,7 @@ impl NodeEnv {
         self.platform.random_uuid()
     }
 
-    /// The journal, only for queries that it answers from memory.
+    /// The journal, only for the methods that do not wait for the disk.
     pub(crate) fn journal_memory(&self) -> &Journal {
         &self.journal
     }

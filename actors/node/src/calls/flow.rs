@@ -91,8 +91,10 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, CallEnd> {
     let mut call = message.clone();
     let now = env.now();
     call.call.redact_transient_secrets();
+    // Queued before the wait for a thread, so that all waiting calls share the next flush.
+    let queued = env.journal_memory().queue_intent(call, now);
     let begun =
-        env.run_with_journal("begin a step", move |journal| journal.begin(&call, now)).await;
+        env.run_with_journal("begin a step", move |journal| journal.commit_intent(queued?)).await;
     begun.map_err(|error| {
         let attempted = format!("begin step {} ({})", message.step, message.call.wire_name());
         let fault = error.to_fault(&attempted);
@@ -211,9 +213,9 @@ async fn record(env: &NodeEnv, message: &CallNode, result: &StepResult) -> Resul
     let step = message.step;
     let mut tries = 0;
     loop {
-        let result = result.clone();
+        let queued = env.journal_memory().queue_result(step, result);
         let recorded = env
-            .run_with_journal("record a result", move |journal| journal.finish(step, &result))
+            .run_with_journal("record a result", move |journal| journal.commit_result(queued?))
             .await;
         let Err(error) = recorded else { return Ok(()) };
         tries += 1;

@@ -2,10 +2,11 @@
 //!
 //! The writer that gets the database lock runs all waiting work in one transaction and commits
 //! once. The other writers find their work done when they get the lock. There is no background
-//! thread, so a simulation can run this inline.
+//! thread, so a simulation can run this inline. A writer can queue its work before it has a thread,
+//! so the number of threads does not limit how many writers share a flush.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use redb::Database;
@@ -29,10 +30,17 @@ struct Ticket {
     flush_result: Mutex<Option<Result<(), JournalError>>>,
 }
 
+/// A write that the next flush will include. Dropping it withdraws it, unless a flush has taken it.
+#[must_use]
+pub struct QueuedWrite<T> {
+    ticket: Arc<Ticket>,
+    value: Arc<Mutex<Option<Result<T, JournalError>>>>,
+}
+
 /// The database, behind a lock that batches writers.
 pub(super) struct GroupCommit {
     medium: Medium,
-    waiting: Mutex<Vec<Arc<Ticket>>>,
+    waiting: Mutex<Vec<Weak<Ticket>>>,
     /// `None` after a disk error, because redb must then be reopened.
     disk: Mutex<Option<Database>>,
     flushes: AtomicU64,
@@ -65,6 +73,14 @@ impl GroupCommit {
         &self,
         rule: impl FnOnce(&mut Tables<'_>) -> Result<T, RuleError> + Send + 'static,
     ) -> Result<T, JournalError> {
+        self.wait(self.enqueue(rule))
+    }
+
+    /// Queues `rule` for the next flush. Does not wait for the disk.
+    pub(super) fn enqueue<T: Send + 'static>(
+        &self,
+        rule: impl FnOnce(&mut Tables<'_>) -> Result<T, RuleError> + Send + 'static,
+    ) -> QueuedWrite<T> {
         let value = Arc::new(Mutex::new(None));
         let slot = value.clone();
         let work: TransactionFn = Box::new(move |tables| {
@@ -78,8 +94,21 @@ impl GroupCommit {
         });
         let ticket =
             Arc::new(Ticket { work: Mutex::new(Some(work)), flush_result: Mutex::new(None) });
-        self.waiting.lock().push(ticket.clone());
+        let mut waiting = self.waiting.lock();
+        // Withdrawn writes would pile up while the disk hangs.
+        waiting.retain(|other| other.strong_count() > 0);
+        waiting.push(Arc::downgrade(&ticket));
+        QueuedWrite { ticket, value }
+    }
+
+    /// Returns once the write is durable, and flushes if no other writer has done so.
+    pub(super) fn wait<T>(&self, write: QueuedWrite<T>) -> Result<T, JournalError> {
+        let QueuedWrite { ticket, value } = write;
         let settled = loop {
+            // A write that is already durable must not wait for the flush of later ones.
+            if let Some(settled) = ticket.flush_result.lock().take() {
+                break settled;
+            }
             let mut disk = self.disk.lock();
             if let Some(settled) = ticket.flush_result.lock().take() {
                 break settled;
@@ -99,7 +128,7 @@ impl GroupCommit {
         let batch: Vec<_> = {
             let mut waiting = self.waiting.lock();
             let n_taken = waiting.len().min(BATCH_MAX);
-            waiting.drain(..n_taken).collect()
+            waiting.drain(..n_taken).filter_map(|ticket| ticket.upgrade()).collect()
         };
         let outcome = self.medium.catch_panic("use", || self.commit(disk, &batch));
         if outcome.is_err() {

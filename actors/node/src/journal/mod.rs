@@ -10,8 +10,8 @@
 //! The journal also stores each instance's last start, the local overrides, and whether this
 //! machine may have the master IP.
 //!
-//! Every method may wait for the disk, so call them only from blocking threads. The effects and
-//! their recovery are in `calls`.
+//! Unless it says otherwise, a method may wait for the disk, so call it only from a blocking
+//! thread. The effects and their recovery are in `calls`.
 
 mod error;
 mod group;
@@ -32,6 +32,7 @@ use gantry_model::jobs::steps::{StepId, StepResult};
 use gantry_model::messages::CallNode;
 use gantry_model::units::Timestamp;
 use group::GroupCommit;
+pub use group::QueuedWrite;
 pub use local::LastStart;
 pub use open::Medium;
 use tables::{StepKey, step_key};
@@ -45,6 +46,14 @@ pub enum Begin {
     Finished(StepResult),
     /// The intent was recorded earlier, but there is no result.
     Open(Box<CallNode>),
+}
+
+/// An intent that the next flush will include; see [`Journal::queue_intent`].
+#[must_use]
+pub struct QueuedIntent {
+    write: QueuedWrite<Begin>,
+    step: StepId,
+    oldest_unfinished_job: JobId,
 }
 
 /// The intent journal. A node's actors share it, and concurrent writers share one flush.
@@ -94,11 +103,33 @@ impl Journal {
     /// Fails if a token is stale, with `OtherCall` if the step ID belongs to another call, or with
     /// `Disk`. The effect must not begin then.
     pub fn begin(&self, call: &CallNode, now: Timestamp) -> Result<Begin, JournalError> {
-        let encoded = tables::encode("intent", call)?;
+        self.commit_intent(self.queue_intent(call.clone(), now)?)
+    }
+
+    /// The first half of [`Journal::begin`], which does not wait for the disk. Any later flush
+    /// includes the intent, but the effect must wait for [`Journal::commit_intent`].
+    ///
+    /// # Errors
+    /// `Encode` if the call cannot be encoded.
+    pub fn queue_intent(
+        &self,
+        call: CallNode,
+        now: Timestamp,
+    ) -> Result<QueuedIntent, JournalError> {
+        let encoded = tables::encode("intent", &call)?;
         let step = call.step;
         let oldest_unfinished_job = call.oldest_unfinished_job.min(call.step.job);
-        let call = call.clone();
-        let begin = self.disk.submit(move |tables| rules::begin(tables, &call, &encoded, now))?;
+        let write = self.disk.enqueue(move |tables| rules::begin(tables, &call, &encoded, now));
+        Ok(QueuedIntent { write, step, oldest_unfinished_job })
+    }
+
+    /// The second half of [`Journal::begin`].
+    ///
+    /// # Errors
+    /// As for [`Journal::begin`].
+    pub fn commit_intent(&self, intent: QueuedIntent) -> Result<Begin, JournalError> {
+        let QueuedIntent { write, step, oldest_unfinished_job } = intent;
+        let begin = self.disk.wait(write)?;
         self.forget_below(oldest_unfinished_job);
         self.with_begun(|begun| begun.insert(step_key(step)));
         Ok(begin)
@@ -117,8 +148,28 @@ impl Journal {
     /// # Errors
     /// `NotBegun`, `OtherResult` if the step already has a different result, or `Disk`.
     pub fn finish(&self, step: StepId, result: &StepResult) -> Result<(), JournalError> {
+        self.commit_result(self.queue_result(step, result)?)
+    }
+
+    /// The first half of [`Journal::finish`], which does not wait for the disk.
+    ///
+    /// # Errors
+    /// `Encode` if the result cannot be encoded.
+    pub fn queue_result(
+        &self,
+        step: StepId,
+        result: &StepResult,
+    ) -> Result<QueuedWrite<()>, JournalError> {
         let encoded = tables::encode("result", result)?;
-        self.disk.submit(move |tables| rules::finish(tables, step, &encoded))
+        Ok(self.disk.enqueue(move |tables| rules::finish(tables, step, &encoded)))
+    }
+
+    /// The second half of [`Journal::finish`].
+    ///
+    /// # Errors
+    /// As for [`Journal::finish`].
+    pub fn commit_result(&self, result: QueuedWrite<()>) -> Result<(), JournalError> {
+        self.disk.wait(result)
     }
 
     /// Persists a master term, and returns the results of these steps (`None` if a step has not

@@ -267,6 +267,26 @@ fn concurrent_writers_share_flushes() {
 }
 
 #[test]
+fn calls_that_wait_for_a_thread_share_one_flush() {
+    let (_dir, journal) = open_journal();
+    let before = journal.n_flushes();
+    let queue = |job| journal.queue_intent(delay(step(job, 0), 10), NOW).expect("encodes");
+    let intents: Vec<_> = (1..=50).map(queue).collect();
+    for intent in intents {
+        assert_eq!(journal.commit_intent(intent).expect("new"), Begin::New);
+    }
+    assert_eq!(journal.n_flushes() - before, 1);
+    assert_eq!(journal.list_open_intents().expect("reads").len(), 50);
+}
+
+#[test]
+fn an_intent_that_was_given_up_before_a_flush_is_not_recorded() {
+    let (_dir, journal) = open_journal();
+    drop(journal.queue_intent(delay(step(1, 0), 10), NOW).expect("encodes"));
+    assert!(journal.list_open_intents().expect("reads").is_empty());
+}
+
+#[test]
 fn acknowledged_results_survive_a_power_cut() {
     let disk = FaultyDisk::default();
     for round in 0..20 {
