@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use gantry_host::CommandRunner;
+use gantry_host::{CommandRunner, NodeResources};
 use gantry_hv::HypervisorRegistry;
 use gantry_link::Link;
 use gantry_model::errors::{Fault, FaultCode};
@@ -24,7 +24,7 @@ use crate::actors::hypervisor::HypervisorActors;
 use crate::actors::services::{ActorHandle, BackupsActor, DownloadsActor, Supervisor, Transfers};
 use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
-use crate::facts::SentTables;
+use crate::facts::{LastMeasurement, SentTables};
 use crate::failpoints::CrashPoints;
 use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
@@ -70,6 +70,8 @@ pub(crate) struct NodeEnv {
     pub(crate) resources_changed: Notify,
     /// A cache that keeps the answers to jobs short.
     pub(crate) sent_tables: Mutex<SentTables>,
+    /// A cache that saves a node with many guests from measuring each of them for every start.
+    pub(crate) last_measurement: Mutex<Option<LastMeasurement>>,
     /// The actor that keeps the sockets which interrupt test delays.
     pub(crate) delays: ActorHandle<DelaySockets>,
     /// The actor that buffers the output of long calls.
@@ -125,6 +127,7 @@ impl NodeEnv {
             reported: watch::Sender::new(false),
             resources_changed: Notify::new(),
             sent_tables: Mutex::default(),
+            last_measurement: Mutex::new(None),
             delays: ActorHandle::default(),
             call_output: Default::default(),
             transfers: Transfers::default(),
@@ -214,12 +217,16 @@ impl NodeEnv {
 
     /// The kernel's ID of the current boot.
     pub(crate) async fn read_boot_id(&self) -> Result<uuid::Uuid, Fault> {
+        let measured = self.measure_machine("read the id of the boot").await?;
+        Ok(uuid::Uuid::from_u128(measured.boot_id))
+    }
+
+    /// The kernel's figures for the machine as a whole.
+    pub(crate) async fn measure_machine(&self, attempted: &str) -> Result<NodeResources, Fault> {
         let machine = Arc::clone(&self.machine);
-        let attempted = "read the id of the boot";
         let measured = self.run_quick("measure the machine", move || machine.measure()).await;
         let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
-        let to_fault = |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error);
-        Ok(uuid::Uuid::from_u128(measured.map_err(to_fault)?.boot_id))
+        measured.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
     }
 
     /// Looks for the instance's guest. Fails if a hypervisor that may have it does not answer.

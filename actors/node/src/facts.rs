@@ -3,6 +3,7 @@
 //! Queries change nothing, except that one creates a delay's socket, which expires if it is unused.
 
 mod allocator;
+mod last_measurement;
 mod sent_tables;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+pub(crate) use self::last_measurement::LastMeasurement;
+use self::last_measurement::REUSE_GUESTS_MIN;
 pub(crate) use self::sent_tables::SentTables;
 use crate::actors::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT};
 use crate::calls::{
@@ -385,6 +388,42 @@ pub(crate) async fn measure_node(
 
 /// Like [`measure_node`], without the storage.
 async fn measure_memory(
+    env: &NodeEnv,
+    guests: KnownGuests,
+    version_timeout: Duration,
+) -> Result<NodeInfo, Fault> {
+    if guests.count() < REUSE_GUESTS_MIN {
+        return measure_each_guest(env, guests, version_timeout).await;
+    }
+    let machine = env.measure_machine("measure the node").await?;
+    let huge_free = MiB::from_bytes_floor(machine.memory_huge_free_bytes);
+    let began = Instant::now();
+    if let Some(info) = reuse_measurement(env, &guests, huge_free, began) {
+        return Ok(info);
+    }
+    let info = measure_each_guest(env, guests.clone(), version_timeout).await?;
+    // A job must not miss a hypervisor that was still being probed.
+    if info.hypervisors.len() == env.hypervisor_actors.all().len() {
+        *env.last_measurement.lock() = Some(LastMeasurement { began, guests, info: info.clone() });
+    }
+    Ok(info)
+}
+
+fn reuse_measurement(
+    env: &NodeEnv,
+    guests: &KnownGuests,
+    huge_free: MiB,
+    now: Instant,
+) -> Option<NodeInfo> {
+    let mut last = env.last_measurement.lock();
+    let updated = last.take()?.update(guests, huge_free, now)?;
+    let info = updated.info.clone();
+    *last = Some(updated);
+    Some(info)
+}
+
+/// Like [`measure_memory`], but never reuses a measurement.
+async fn measure_each_guest(
     env: &NodeEnv,
     guests: KnownGuests,
     version_timeout: Duration,

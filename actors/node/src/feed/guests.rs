@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::report::GuestReport;
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use uuid::Uuid;
 
@@ -31,6 +32,24 @@ impl KnownGuests {
         let first = (name.clone(), InstanceUuid(Uuid::nil()));
         let last = (name.clone(), InstanceUuid(Uuid::max()));
         self.names.range(first..=last).filter_map(|(_, instance)| self.get(*instance)).collect()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.reports.len()
+    }
+
+    /// The instances whose guests are new, changed or gone. Skips what the two snapshots share.
+    pub(crate) fn changed_since(&self, earlier: &Self) -> Vec<InstanceUuid> {
+        let mut changed = Vec::new();
+        for item in earlier.reports.diff(&self.reports) {
+            match item {
+                DiffItem::Add(instance, _) => changed.push(*instance),
+                DiffItem::Remove(instance, _) | DiffItem::Update { old: (instance, _), .. } => {
+                    changed.push(*instance);
+                }
+            }
+        }
+        changed
     }
 
     pub(crate) fn insert(&mut self, report: GuestReport) {

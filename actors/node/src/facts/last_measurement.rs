@@ -1,0 +1,125 @@
+//! Derives the free memory of a node with many guests from a recent measurement.
+//!
+//! A measurement reads a file in /proc for each guest, and every start needs one. But all memory
+//! that a guest may use counts as taken, so within a short time the free memory changes only by
+//! what guests have been given or have returned.
+
+use std::time::Duration;
+
+use gantry_model::rpc::report::{GuestState, NodeInfo};
+use gantry_model::units::MiB;
+use tokio::time::Instant;
+
+use crate::feed::KnownGuests;
+
+/// A node with fewer guests is always measured, which takes about a millisecond. A higher value
+/// slows down the starts on larger nodes.
+pub(super) const REUSE_GUESTS_MIN: usize = 32;
+
+/// How long a measurement is reused. A higher value takes longer to notice memory that other
+/// programs have taken; a lower one reads the files of all guests more often.
+const AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A measurement without storage, and the guests that it accounts for.
+pub(crate) struct LastMeasurement {
+    pub(super) began: Instant,
+    pub(super) guests: KnownGuests,
+    pub(super) info: NodeInfo,
+}
+
+impl LastMeasurement {
+    /// The measurement for the current guests; `None` if the node must be measured again.
+    pub(super) fn update(
+        mut self,
+        guests: &KnownGuests,
+        huge_free: MiB,
+        now: Instant,
+    ) -> Option<Self> {
+        let is_old = now.saturating_duration_since(self.began) >= AGE_MAX;
+        // Zero does not say how far the node is overcommitted.
+        let is_full = self.info.memory_free.0 == 0;
+        // Guests with huge pages neither take nor return ordinary memory.
+        let uses_huge_pages = huge_free != self.info.memory_huge_free;
+        if is_old || is_full || uses_huge_pages {
+            return None;
+        }
+        let mut taken_mib = 0;
+        let mut returned_mib = 0;
+        for instance in guests.changed_since(&self.guests) {
+            let guest = guests.get(instance);
+            // Such a guest counts with what it still occupies, which must be measured.
+            if guest.is_some_and(|guest| guest.state == GuestState::Shutdown) {
+                return None;
+            }
+            let memory = guest.map(|guest| guest.memory);
+            taken_mib += memory.unwrap_or_default().0;
+            returned_mib += self.info.memory_guests.get(instance).unwrap_or_default().0;
+            self.info.memory_guests.set(instance, memory);
+        }
+        self.info.memory_free.0 =
+            (self.info.memory_free.0 + returned_mib).saturating_sub(taken_mib);
+        self.guests = guests.clone();
+        Some(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::ids::{InstanceUuid, RunEpoch};
+    use gantry_model::names::InstanceName;
+    use gantry_model::params::HypervisorKind;
+    use gantry_model::rpc::report::GuestReport;
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn guest(number: u128, memory_mib: u64) -> GuestReport {
+        GuestReport {
+            instance: InstanceUuid(Uuid::from_u128(number)),
+            name: InstanceName::new(&format!("web{number}")).expect("valid"),
+            hypervisor: HypervisorKind::Fake,
+            state: GuestState::Running,
+            epoch: RunEpoch(1),
+            memory: MiB(memory_mib),
+            vcpus: 1,
+            pid: None,
+            accelerator: String::new(),
+            ends_on_reset: false,
+            settings: None,
+        }
+    }
+
+    /// A measurement of two guests with 100 MiB each.
+    fn measured(free_mib: u64) -> LastMeasurement {
+        let guests: KnownGuests = [guest(1, 100), guest(2, 100)].into_iter().collect();
+        let memory_guests = guests.iter().map(|guest| (guest.instance, guest.memory)).collect();
+        let info = NodeInfo { memory_free: MiB(free_mib), memory_guests, ..NodeInfo::default() };
+        LastMeasurement { began: Instant::now(), guests, info }
+    }
+
+    #[test]
+    fn guests_that_start_stop_or_shrink_change_the_free_memory() {
+        let last = measured(1_000);
+        let now = last.began;
+        let guests: KnownGuests = [guest(2, 60), guest(3, 500)].into_iter().collect();
+        let info = last.update(&guests, MiB(0), now).expect("reused").info;
+        assert_eq!(info.memory_free, MiB(640));
+        assert_eq!(info.memory_guests.total(), MiB(560));
+    }
+
+    #[test]
+    fn the_node_is_measured_again_if_the_result_could_be_too_high() {
+        let is_reused = |free_mib, state, huge_free_mib, age: Duration| {
+            let last = measured(free_mib);
+            let now = last.began + age;
+            let guests: KnownGuests =
+                [GuestReport { state, ..guest(1, 100) }].into_iter().collect();
+            last.update(&guests, MiB(huge_free_mib), now).is_some()
+        };
+        assert!(is_reused(1, GuestState::Running, 0, Duration::ZERO));
+        assert!(!is_reused(0, GuestState::Running, 0, Duration::ZERO));
+        assert!(!is_reused(1, GuestState::Shutdown, 0, Duration::ZERO));
+        assert!(!is_reused(1, GuestState::Running, 100, Duration::ZERO));
+        assert!(!is_reused(1, GuestState::Running, 0, AGE_MAX));
+    }
+}
