@@ -356,9 +356,9 @@ impl JobActor {
     /// Sends an update to the master's other actors. Losing it is harmless: the next placement or
     /// the end of the job releases the locks, and the other updates are only informational.
     fn notify_master(&self, update: JobUpdate) {
-        let what = format_args!("{update:?}").to_string();
         if let Err(error) = self.master.notify(&self.context, self.placement(), update) {
-            tracing::warn!(job = %self.id, trace = self.trace_field(), what, %error, "not told");
+            let trace = self.trace_field();
+            tracing::warn!(job = %self.id, trace, %error, "an update of the job was not delivered");
         }
     }
 

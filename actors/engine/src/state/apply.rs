@@ -12,6 +12,7 @@ use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 
+use super::journal::may_change_config;
 use super::{
     Applied, BATCH_MAX, ClusterState, Command, EmittedRecord, Entry, HistoryEvent, InitCluster,
     JobEntry, REQUESTS_MAX,
@@ -126,6 +127,9 @@ impl ClusterState {
         at: Timestamp,
         out: &mut Vec<EmittedRecord>,
     ) -> Result<(), Fault> {
+        if !entry.facts.iter().any(may_change_config) {
+            return self.apply_journal_only_entry(entry, at);
+        }
         self.with_history(Some(entry.job), at, out, |state| state.apply_job_entry(entry, at))
     }
 

@@ -18,6 +18,36 @@ use super::{ClusterState, JobEntry, JobFact};
 impl ClusterState {
     /// Applies all facts of a job entry, or none of them.
     pub(super) fn apply_job_entry(&mut self, entry: &JobEntry, at: Timestamp) -> Result<(), Fault> {
+        self.check_job_entry(entry)?;
+        let mut changed = self.clone();
+        changed.apply_facts(entry, at)?;
+        *self = changed;
+        Ok(())
+    }
+
+    /// Like [`Self::apply_job_entry`], for an entry in which no fact [`may_change_config`]. Only
+    /// the job's record and locks have to be restored if it is refused. That saves a clone of the
+    /// state, after which every change would copy a path through its map.
+    pub(super) fn apply_journal_only_entry(
+        &mut self,
+        entry: &JobEntry,
+        at: Timestamp,
+    ) -> Result<(), Fault> {
+        let record = Arc::clone(self.check_job_entry(entry)?);
+        let locks = self.locks.get(&entry.job).cloned();
+        let applied = self.apply_facts(entry, at);
+        if applied.is_err() {
+            self.jobs.insert(entry.job, record);
+            match locks {
+                Some(locks) => self.locks.insert(entry.job, locks),
+                None => self.locks.remove(&entry.job),
+            };
+        }
+        applied
+    }
+
+    /// Returns the entry's job if that job accepts the entry.
+    fn check_job_entry(&self, entry: &JobEntry) -> Result<&Arc<JobRecord>, Fault> {
         let Some(job) = self.jobs.get(&entry.job) else {
             let text = format!("job {} does not exist", entry.job);
             return Err(Fault::new(FaultCode::UnknownEntity, text));
@@ -37,14 +67,17 @@ impl ClusterState {
         if begins && job.cancel {
             return Err(canceled_fault(entry.job));
         }
-        let mut changed = self.clone();
+        Ok(job)
+    }
+
+    /// After an error, the facts before the refused one remain applied.
+    fn apply_facts(&mut self, entry: &JobEntry, at: Timestamp) -> Result<(), Fault> {
         for fact in &entry.facts {
-            changed.apply_fact(entry, fact, at)?;
+            self.apply_fact(entry, fact, at)?;
         }
-        if changed.jobs.get(&entry.job).is_some_and(|job| job.status().is_final()) {
-            changed.finish_job(entry.job, at);
+        if self.jobs.get(&entry.job).is_some_and(|job| job.status().is_final()) {
+            self.finish_job(entry.job, at);
         }
-        *self = changed;
         Ok(())
     }
 
@@ -210,6 +243,26 @@ impl ClusterState {
             Some(job) => change(Arc::make_mut(job)),
             None => Err(Fault::new(FaultCode::UnknownEntity, format!("no job {}", entry.job))),
         }
+    }
+}
+
+/// Whether applying a fact may change more than the record and the locks of its job.
+pub(super) fn may_change_config(fact: &JobFact) -> bool {
+    match fact {
+        JobFact::StepBegan { step, .. } => match step.action {
+            // A call may change the grants of an instance.
+            StepAction::Config(_) | StepAction::Call { .. } => true,
+            StepAction::Wait { .. }
+            | StepAction::AwaitMembership { .. }
+            | StepAction::AwaitMasterIp => false,
+        },
+        JobFact::UndoEnded { .. } => true,
+        JobFact::Locks(_)
+        | JobFact::OpBegan { .. }
+        | JobFact::Log { .. }
+        | JobFact::StepEnded { .. }
+        | JobFact::RollingBack { .. }
+        | JobFact::OpEnded { .. } => false,
     }
 }
 

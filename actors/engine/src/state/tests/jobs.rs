@@ -268,6 +268,19 @@ fn an_entry_of_a_job_is_applied_as_a_whole_or_not_at_all() {
 }
 
 #[test]
+fn a_refused_entry_without_changes_restores_the_record_and_the_locks() {
+    let mut log = Log::new();
+    let job = log.submit(new_job(1));
+    let unknown_step = JobFact::StepEnded { op_idx: 0, seq: 0, result: done() };
+    let take = JobFact::Locks(held_locks());
+    log.assert_rejected(log.job_command(job, vec![take.clone(), began(0), unknown_step.clone()]));
+    log.apply_facts(job, vec![take, began(0)]);
+    let release = JobFact::Locks(Vec::new());
+    let end = ended(0, JobStatus::Success);
+    log.assert_rejected(log.job_command(job, vec![release, end, unknown_step]));
+}
+
+#[test]
 fn steps_are_numbered_without_gaps_and_bounded() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
