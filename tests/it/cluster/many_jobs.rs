@@ -123,3 +123,19 @@ fn nodes_create_their_instances_at_the_same_time() {
     let on_three = measure(3);
     assert!(on_three * 5 < on_one * 2, "{on_three:?} on three nodes, {on_one:?} on one");
 }
+
+#[test]
+fn the_outcomes_of_a_batch_stop_at_the_first_job_that_has_not_ended() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 1).await;
+        let client = cluster.client();
+        let delays = [1, 1, 3_600_000, 1].map(ops::delay);
+        let jobs = client.submit_ops(delays).await.expect("accepted");
+        for index in [0, 1, 3] {
+            client.wait(jobs[index]).await.expect_success();
+        }
+        let ends = client.query_job_ends(jobs).await.expect("an answer");
+        let statuses: Vec<JobStatus> = ends.iter().map(|end| end.status).collect();
+        assert_eq!(statuses, [JobStatus::Success; 2]);
+    });
+}

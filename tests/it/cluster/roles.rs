@@ -71,6 +71,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<QueryFields>(&to),
         entry::<QueryJobs>(&to),
         entry::<WaitJob>(&to),
+        entry::<gantry_model::messages::QueryJobEnds>(&to),
         entry::<ArchiveJobs>(&to),
         entry::<AutoArchiveJobs>(&to),
         entry::<CancelJob>(&to),

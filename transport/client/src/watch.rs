@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use gantry_model::ids::JobId;
-use gantry_model::messages::{JOB_WAIT_MAX, JobChange, WaitJob, cluster_path};
+use gantry_model::messages::{JOB_WAIT_MAX, JobChange, QueryJobEnds, WaitJob, cluster_path};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::units::Millis;
 
@@ -82,5 +82,21 @@ impl JobWatch {
         self.last_status = Some(change.status);
         self.ended = change.status.is_final();
         change
+    }
+}
+
+impl Client {
+    /// Returns the outcomes of the first of `jobs`, as far as they have ended. See
+    /// [`QueryJobEnds`] for where the answer stops.
+    ///
+    /// # Errors
+    /// [`ClientError::GaveUp`] if there is no reply for [`WATCH_TIMEOUT`].
+    pub async fn query_job_ends(&self, jobs: Vec<JobId>) -> Result<Vec<JobChange>, ClientError> {
+        let attempts = RetryState::new(WATCH_TIMEOUT, ATTEMPT_TIMEOUT);
+        let message = QueryJobEnds { jobs };
+        self.ask_with_retry(&cluster_path(), &message, None, attempts, |reply| {
+            reply.map_err(ClientError::Fault)
+        })
+        .await
     }
 }

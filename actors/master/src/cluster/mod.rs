@@ -13,6 +13,7 @@ mod export;
 mod failover;
 mod health;
 mod job_control;
+mod job_ends;
 mod join;
 mod level;
 mod merge;
@@ -287,6 +288,7 @@ impl Actor for ClusterActor {
             .on::<gantry_model::messages::QueryStamp>()
             .on::<QueryHealth>()
             .on::<WaitJob>()
+            .on::<gantry_model::messages::QueryJobEnds>()
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()
             .on::<ChangeQueue>()

@@ -176,7 +176,7 @@ impl ClusterActor {
         status.is_final() || known != Some(status) || record.log_serial() > log_after
     }
 
-    fn job_change(&self, record: &JobRecord, log_after: u64) -> JobChange {
+    pub(super) fn job_change(&self, record: &JobRecord, log_after: u64) -> JobChange {
         let log = record
             .ops
             .iter()

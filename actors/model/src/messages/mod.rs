@@ -5,6 +5,7 @@ mod cluster;
 mod display;
 mod events;
 mod inspect;
+mod job_ends;
 mod local;
 mod locks;
 mod merge;
@@ -37,6 +38,7 @@ use gantry_wire::ActorPath;
 pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,
 };
+pub use job_ends::{JOB_ENDS_MAX, QueryJobEnds};
 pub use local::{
     ConfirmMaster, LOCAL_ACTIONS_MAX, LocalAction, LocalActionKind, LocalActionOutcome, LocalGuest,
     LocalGuests, LocalReportAck, MasterReachability, QueryLocalGuests, ReadLocalConsole,

@@ -18,9 +18,9 @@ use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeJobPriority, ChangeQueue,
     ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, PauseWatcher, PlanJob,
     PriorityOutcome, PutFile, QueryActorTree, QueryCertificates, QueryCluster, QueryEvents,
-    QueryFields, QueryFlight, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryTable,
-    ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WaitReason,
-    WriteConsole, local_path, workflows_path,
+    QueryFields, QueryFlight, QueryHealth, QueryHistory, QueryJobEnds, QueryJobs, QueryLinks,
+    QueryTable, ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob,
+    WaitReason, WriteConsole, local_path, workflows_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceCreate, JobStatus, NewJob, OpCode, OpRequest};
@@ -381,6 +381,7 @@ impl FakeCluster {
             SubmitJobs::WIRE_NAME => state.submit(&decode(body).expect("decodes")),
             PlanJob::WIRE_NAME => plan(&decode(body).expect("decodes")),
             WaitJob::WIRE_NAME => return state.wait(&decode(body).expect("decodes")),
+            QueryJobEnds::WIRE_NAME => state.query_job_ends(&decode(body).expect("decodes")),
             CancelJob::WIRE_NAME => reply::<CancelJob>(&cancel(&decode(body).expect("decodes"))),
             ChangeJobPriority::WIRE_NAME => {
                 let request: ChangeJobPriority = decode(body).expect("decodes");
@@ -543,6 +544,17 @@ impl State {
             return Some(reply::<WaitJob>(&Err(Fault::new(FaultCode::UnknownEntity, text))));
         };
         changes.pop_front().map(|change| reply::<WaitJob>(&Ok(change)))
+    }
+
+    /// A job counts as ended if its script ends. Its outcome has the lines of all its updates.
+    fn query_job_ends(&self, request: &QueryJobEnds) -> Result<Bytes, AskError> {
+        let find_end = |job: &JobId| {
+            let changes = self.changes.get(&job.0)?;
+            let last = changes.back().filter(|change| change.status.is_final())?;
+            let log = changes.iter().flat_map(|change| change.log.clone()).collect();
+            Some(JobChange { log, ..last.clone() })
+        };
+        reply::<QueryJobEnds>(&Ok(request.jobs.iter().map_while(find_end).collect()))
     }
 
     fn query_jobs(&self, request: &QueryJobs) -> Result<Bytes, AskError> {

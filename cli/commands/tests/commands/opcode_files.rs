@@ -53,3 +53,15 @@ async fn invalid_opcode_files_are_rejected() {
     session.check("refused-opcode-files", &lines).await;
     assert!(session.cluster.submitted().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_large_batch_reports_each_job_once_and_in_order() {
+    let line = "gnt-debug submit-job --job-repeat 300 tests/opcodes/good.json";
+    let output = Session::new().run(line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
+    let waiting_line = |number: u32| {
+        format!("Waiting for job {} for file tests/opcodes/good.json/{number} ...\n", 101 + number)
+    };
+    assert_eq!(output.stdout, (0..300).map(waiting_line).collect::<String>());
+    assert_eq!(output.stderr, "", "no job was followed, because all had ended");
+}

@@ -4,12 +4,14 @@ use gantry_client::Client;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::follow_up_jobs;
+use gantry_model::messages::JobChange;
 use gantry_model::opcodes::{InstanceSetParams, NewJob, OpRequest, ParameterChange};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use super::plan::show_plans;
-use super::progress::{JobEnd, follow, is_success, job_error_message};
+use super::prefetch::PrefetchedEnds;
+use super::progress::{JobEnd, follow, follow_unless_ended, is_success, job_error_message};
 use super::status_line::BatchPosition;
 use crate::context::Context;
 use crate::error::text::fault_text;
@@ -188,21 +190,23 @@ impl JobBatch {
         named: NamedSubmissions,
         print_ids: bool,
     ) -> Result<(), CommandError> {
-        let ids: Vec<String> = named
-            .iter()
-            .filter_map(|(_, answer)| answer.as_ref().ok())
-            .map(ToString::to_string)
-            .collect();
-        if print_ids && !ids.is_empty() {
+        let jobs: Vec<JobId> =
+            named.iter().filter_map(|(_, answer)| answer.as_ref().ok()).copied().collect();
+        if print_ids && !jobs.is_empty() {
+            let ids: Vec<String> = jobs.iter().map(ToString::to_string).collect();
             ctx.print_line(&format!("Submitted jobs {}", ids.join(", ")))?;
         }
-        let n_jobs = ids.len();
+        let n_jobs = jobs.len();
+        let mut prefetched = PrefetchedEnds::new();
         let mut nth = 0;
         for (name, answer) in named {
             match answer {
                 Ok(job) => {
+                    ctx.print_line(&format!("Waiting for job {job} for {name} ..."))?;
+                    ctx.awaited_job = Some(job);
+                    let end = prefetched.take_next(&self.client, &jobs[nth..]).await?;
                     nth += 1;
-                    self.wait_one(ctx, &name, job, BatchPosition { nth, n_jobs }).await?;
+                    self.wait_one(ctx, &name, job, BatchPosition { nth, n_jobs }, end).await?;
                 }
                 Err(fault) => {
                     let text = fault_text(&fault);
@@ -220,9 +224,9 @@ impl JobBatch {
         name: &str,
         job: JobId,
         position: BatchPosition,
+        prefetched: Option<JobChange>,
     ) -> Result<(), CommandError> {
-        ctx.print_line(&format!("Waiting for job {job} for {name} ..."))?;
-        let end = follow(ctx, &self.client, job, position, false).await?;
+        let end = follow_unless_ended(ctx, &self.client, job, position, false, prefetched).await?;
         let mut document = end.to_json();
         document["name"] = json!(name);
         self.documents.push(document);

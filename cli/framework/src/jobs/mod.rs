@@ -3,6 +3,7 @@
 mod many;
 mod one;
 mod plan;
+mod prefetch;
 pub mod progress;
 mod progress_bar;
 mod status_line;

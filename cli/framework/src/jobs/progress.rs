@@ -124,6 +124,18 @@ pub async fn follow(
     position: BatchPosition,
     quiet: bool,
 ) -> Result<JobEnd, CommandError> {
+    follow_unless_ended(ctx, client, job, position, quiet, None).await
+}
+
+/// Like [`follow`], but sends no request if the job's outcome is already known as `end`.
+pub(super) async fn follow_unless_ended(
+    ctx: &mut Context<'_>,
+    client: &Client,
+    job: JobId,
+    position: BatchPosition,
+    quiet: bool,
+    mut end: Option<JobChange>,
+) -> Result<JobEnd, CommandError> {
     ctx.awaited_job = Some(job);
     let mut watch = client.watch(job);
     let mut notices = Notices::default();
@@ -134,7 +146,9 @@ pub async fn follow(
     let mut wait = NOTICE_DELAY;
     let started = tokio::time::Instant::now();
     loop {
-        let mut next = std::pin::pin!(watch.next(wait));
+        let update = watch.next(wait);
+        let next = async { if end.is_some() { Ok(end.take()) } else { update.await } };
+        let mut next = std::pin::pin!(next);
         let change = loop {
             tokio::select! {
                 biased;
