@@ -33,6 +33,7 @@ use crate::raft::generation;
 use crate::raft::inbound::{self, IncomingSnapshot};
 use crate::raft::log_store::LogShared;
 use crate::raft::node::{self, RuntimeThread};
+use crate::raft::proposals::ProposalQueue;
 use crate::raft::request_error::RequestError;
 use crate::raft::state_machine::PublishedState;
 use crate::raft::stopper::{HaltReason, Stopper};
@@ -53,6 +54,7 @@ struct Inner {
     node: NodeUuid,
     clock: Clock,
     raft: Raft,
+    proposals: ProposalQueue,
     log: Arc<LogShared>,
     published: Arc<PublishedState>,
     context: Arc<NodeContext>,
@@ -88,6 +90,7 @@ impl Store {
             node: config.node,
             clock: config.clock,
             raft: node.raft,
+            proposals: node.proposals,
             log: node.log,
             published: node.published,
             context: node.context,

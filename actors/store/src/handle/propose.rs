@@ -8,7 +8,6 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{MasterTerm, NodeUuid, Revision};
 use openraft::EmptyNode;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
-use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -17,6 +16,7 @@ use super::failpoints::CommitFailpoint;
 use super::{Inner, Store};
 use crate::config::{ENTRY_BYTES_MAX, PROPOSE_RETRY_DELAY};
 use crate::error::{ProposeError, StoreError};
+use crate::raft::proposals::QueuedProposal;
 use crate::raft::stopper::HaltReason;
 use crate::raft::types::{Config, Proposal};
 
@@ -178,9 +178,8 @@ impl Inner {
             return Err(self.stopped_propose_error());
         }
         let proposal = Proposal { entry: entry.clone(), encoded };
-        let (responder, _committed, reply) = ProgressResponder::new();
-        let sending = self.raft.client_write_ff(proposal, Some(responder));
-        self.context.clone().enter(sending).await.map_err(|_fatal| self.stopped_propose_error())?;
+        let (queued, reply) = QueuedProposal::new(proposal);
+        self.proposals.send(queued).await.map_err(|_closed| self.stopped_propose_error())?;
         Ok(reply)
     }
 

@@ -12,6 +12,7 @@ pub(crate) mod inbound;
 pub(crate) mod log_store;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod proposals;
 pub(crate) mod request_error;
 pub(crate) mod runtime;
 pub(crate) mod state_machine;

@@ -17,6 +17,7 @@ use super::generation::{GenerationTransport, stop_when_outdated};
 use super::heartbeats;
 use super::log_store::{LogShared, LogStore};
 use super::network::Network;
+use super::proposals::{self, ProposalQueue};
 use super::state_machine::{PublishedState, StateMachine, StateMachineDeps};
 use super::stopper::Stopper;
 use super::types::{Config, Raft};
@@ -43,6 +44,7 @@ const LOG_THREAD: &str = "gantry-log";
 /// A started node.
 pub(crate) struct Node {
     pub(crate) raft: Raft,
+    pub(crate) proposals: ProposalQueue,
     pub(crate) log: Arc<LogShared>,
     pub(crate) published: Arc<PublishedState>,
     pub(crate) checkpoints: Arc<Checkpoints>,
@@ -232,8 +234,11 @@ async fn start_on_current_runtime(
         leadership: leadership.clone(),
     });
     context.spawn(stop_when_outdated(stopping, stopper.clone()));
+    let (proposal_queue, proposed) = proposals::new_queue();
+    context.spawn(proposals::run(raft.clone(), proposed));
     let node = Node {
         raft,
+        proposals: proposal_queue,
         log,
         published,
         checkpoints,

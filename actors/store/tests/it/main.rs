@@ -1,5 +1,6 @@
 //! Tests of the store through its public API.
 
+mod batching;
 mod cluster;
 mod comparison;
 mod determinism;
