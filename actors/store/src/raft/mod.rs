@@ -3,6 +3,7 @@
 //! This module provides an async runtime with a seeded RNG, the log and the state machine on top of
 //! [`crate::disk`], and the network on top of [`crate::RaftTransport`].
 
+mod commit_notices;
 pub(crate) mod context;
 pub(crate) mod convert;
 pub(crate) mod divergence;

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::Stream;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use gantry_model::fault_injection;
 use gantry_model::fault_injection::Guard;
 use gantry_model::ids::NodeUuid;
@@ -12,14 +15,16 @@ use gantry_wire::hex;
 use openraft::errors::{
     NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
-use openraft::network::{RPCOption, RPCTypes};
+use openraft::network::{RPCOption, RPCTypes, stream_append_sequential};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
+use super::commit_notices;
 use super::convert;
+use super::state_machine::PublishedState;
 use super::types::{Config, Snapshot, Vote};
 use crate::config::{
     APPEND_TIMEOUT, RaftTransport, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIMEOUT,
@@ -38,13 +43,19 @@ type RpcError = RPCError<Config>;
 pub(crate) struct Network {
     pub(crate) node_id: NodeUuid,
     pub(crate) transport: Arc<dyn RaftTransport>,
+    pub(crate) published: Arc<PublishedState>,
 }
 
 impl RaftNetworkFactory<Config> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeUuid, _node: &EmptyNode) -> Peer {
-        Peer { node_id: self.node_id, target, transport: self.transport.clone() }
+        Peer {
+            node_id: self.node_id,
+            target,
+            transport: self.transport.clone(),
+            published: self.published.clone(),
+        }
     }
 }
 
@@ -53,6 +64,7 @@ pub(crate) struct Peer {
     node_id: NodeUuid,
     target: NodeUuid,
     transport: Arc<dyn RaftTransport>,
+    published: Arc<PublishedState>,
 }
 
 impl Peer {
@@ -215,6 +227,18 @@ impl RaftNetworkV2<Config> for Peer {
             }),
             other => Err(unexpected_answer(&other)),
         }
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Config>, RpcError>>, RpcError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Config>> + OptionalSend + Unpin + 'static,
+    {
+        let requests = commit_notices::merge(input, self.published.clone());
+        stream_append_sequential::<Config, _, _>(self, requests, option)
     }
 
     async fn vote(

@@ -216,7 +216,11 @@ async fn start_on_current_runtime(
     let (orders, queue) = writer::new_queue();
     let (writer_ended, threads) = start_writer(config.raft_thread, &context, log.clone(), queue)?;
     let store = LogStore::new(log.clone(), orders);
-    let network = Network { node_id: config.node, transport: config.transport.clone() };
+    let network = Network {
+        node_id: config.node,
+        transport: config.transport.clone(),
+        published: published.clone(),
+    };
     let raft = Raft::new(config.node, Arc::new(raft_config), network, store, machine)
         .await
         .map_err(|e| in_raft(e.to_string()))?;
