@@ -444,6 +444,9 @@ impl JobActor {
         }
         let commit = self.master.commit(&self.context, self.placement(), facts);
         self.spawn_and_feed(ctx, commit, |_, committed| JobEvent::Committed(committed));
+        if self.machine.as_ref().is_some_and(JobMachine::is_ending) {
+            self.notify_master(JobUpdate::Ending);
+        }
     }
 
     fn gather(&mut self, queries: Vec<(NodeUuid, FactQuery)>, ctx: &mut Context<Self>) {

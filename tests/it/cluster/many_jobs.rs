@@ -139,3 +139,22 @@ fn the_outcomes_of_a_batch_stop_at_the_first_job_that_has_not_ended() {
         assert_eq!(statuses, [JobStatus::Success; 2]);
     });
 }
+
+#[test]
+fn the_next_job_starts_while_the_end_of_a_job_is_being_committed() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 1).await;
+        let client = cluster.client();
+        client.run_ok(ops::set_max_running_jobs(2)).await;
+        let delays = [10_000, 3_600_000, 1].map(ops::delay);
+        let jobs = client.submit_ops(delays).await.expect("accepted");
+        cluster.wait_for_state("it runs", |state| state.jobs[&jobs[0]].start.is_some()).await;
+        cluster.set_flush_duration(MachineNumber(1), Duration::from_millis(200));
+        client.wait(jobs[2]).await.expect_success();
+        let state = cluster.state();
+        // An entry has the time at which it was proposed.
+        let proposed = state.jobs[&jobs[0]].end.expect("it has ended");
+        let started = state.jobs[&jobs[2]].start.expect("it has started");
+        assert!(started.0.abs_diff(proposed.0) < 100_000, "{started:?} {proposed:?}");
+    });
+}

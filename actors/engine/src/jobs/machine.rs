@@ -157,6 +157,17 @@ impl JobMachine {
         matches!(self.phase, Phase::Locking { .. })
     }
 
+    /// Whether the job only waits for the commit of its last entry.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        match self.phase {
+            Phase::Committing(AfterCommit::NextOp { ok }) => {
+                !ok || self.op_idx + 1 >= self.ops.len()
+            }
+            _ => false,
+        }
+    }
+
     /// The status to show to users. It may be ahead of the log, which has only the durable state.
     #[must_use]
     pub fn live_status(&self) -> JobStatus {

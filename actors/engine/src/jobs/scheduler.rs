@@ -78,6 +78,17 @@ impl Scheduler {
         self.running.block(job);
     }
 
+    /// Frees the slot of a job that has proposed its last entry, so that the next job's first entry
+    /// can share that commit. Until it is removed, the job counts like one that waits for a lock.
+    ///
+    /// With a limit of one, the job keeps its slot. The next job could otherwise wait for its locks
+    /// and be overtaken, and that limit promises that jobs run one after the other.
+    pub fn mark_ending(&mut self, job: JobId, running_max: usize) {
+        if running_max > 1 {
+            self.running.block(job);
+        }
+    }
+
     /// Records that a job has its lock. It may continue once [`Scheduler::resume_unblocked`]
     /// returns it.
     pub fn mark_unblocked(&mut self, job: JobId) {

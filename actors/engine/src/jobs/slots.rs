@@ -33,7 +33,7 @@ impl QueueKey {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Slots {
     active: BTreeMap<JobId, QueueKey>,
-    /// Jobs that are waiting for a lock, or for a slot after getting it.
+    /// Jobs that are waiting for a lock, for a slot after getting it, or for their last commit.
     blocked: BTreeMap<JobId, QueueKey>,
 }
 

@@ -145,6 +145,12 @@ impl ClusterActor {
         self.start_jobs(ctx);
     }
 
+    /// Frees the running slot of a job that has proposed its last entry.
+    pub(crate) fn on_job_ending(&mut self, job: JobId, ctx: &mut Context<Self>) {
+        self.scheduler.mark_ending(job, running_jobs_max(&self.context.state()));
+        self.start_jobs(ctx);
+    }
+
     /// Records that a blocked job has its locks. The job is told when it gets a running slot.
     pub(crate) fn on_job_unblocked(
         &mut self,
@@ -201,8 +207,7 @@ impl ClusterActor {
     pub(crate) fn start_jobs(&mut self, ctx: &mut Context<Self>) {
         fault_injection::maybe_panic("begin jobs");
         let state = self.context.state();
-        let running_max =
-            state.cluster.as_ref().map_or(1, |cluster| cluster.max_running_jobs) as usize;
+        let running_max = running_jobs_max(&state);
         for job in self.scheduler.resume_unblocked(running_max) {
             if let Some((reply, granted)) = self.pending_grants.remove(&job) {
                 reply.send(Ok(granted));
@@ -250,6 +255,10 @@ impl ClusterActor {
     fn is_member(&self, node: NodeUuid) -> bool {
         self.context.state().nodes.contains_key(&node)
     }
+}
+
+fn running_jobs_max(state: &ClusterState) -> usize {
+    state.cluster.as_ref().map_or(1, |cluster| cluster.max_running_jobs) as usize
 }
 
 /// Recovers the trace ids of unfinished jobs from the request ids in the state.

@@ -115,6 +115,8 @@ pub enum JobUpdate {
     RelaxLocks(Vec<(LockName, LockChange)>),
     /// The job releases all locks and withdraws its request. Its changes are committed.
     ReleaseLocks,
+    /// The job has proposed its last entry, and needs no running slot any more.
+    Ending,
 }
 
 /// `message!(Type = "wire.name", Reply)` declares a message that only Raft members may send.

@@ -79,6 +79,7 @@ impl MasterHandle {
                 locks.act(move |locks, _| locks.relax_locks(job, attempt, changes))
             }
             JobUpdate::ReleaseLocks => locks.to::<ReleaseLocks>().tell(ReleaseLocks { job }),
+            JobUpdate::Ending => cluster.act(move |cluster, ctx| cluster.on_job_ending(job, ctx)),
         }
     }
 

@@ -127,6 +127,22 @@ fn the_limit_can_be_raised_while_it_is_reached() {
 }
 
 #[test]
+fn a_job_that_is_ending_frees_its_slot_unless_it_is_the_only_one() {
+    let mut queue = Queue::new();
+    for _ in 0..4 {
+        queue.submit(new_job(1));
+    }
+    assert_eq!(queue.start_ready_jobs(1), [1]);
+    queue.scheduler.mark_ending(JobId(1), 1);
+    assert_eq!(queue.start_ready_jobs(1), [0; 0]);
+    assert_eq!(queue.start_ready_jobs(2), [2]);
+    queue.scheduler.mark_ending(JobId(2), 2);
+    assert_eq!(queue.start_ready_jobs(2), [3]);
+    queue.end(2, JobStatus::Success);
+    assert_eq!(queue.start_ready_jobs(2), [0; 0], "its slot is freed only once");
+}
+
+#[test]
 fn a_job_is_queued_once() {
     let mut queue = Queue::new();
     let job = queue.submit(new_job(1));
