@@ -15,6 +15,7 @@ mod bulk;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod contract;
+mod deadline_timer;
 mod frame;
 mod hello;
 pub mod identity;

@@ -45,15 +45,10 @@ pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(50);
 /// one makes callers wait.
 pub(crate) const ASK_GRACE: Duration = Duration::from_millis(200);
 
-/// Interval between deadline checks of inbound asks. It must be well below [`ASK_GRACE`], which is
-/// how long the caller waits for the outcome. A lower value wastes checks; a higher one turns "not
-/// started" into "unknown".
+/// Minimum interval between deadline checks of inbound asks. It must be well below [`ASK_GRACE`],
+/// which is how long the caller waits for the outcome. A lower value wastes checks; a higher one
+/// turns "not started" into "unknown".
 pub(crate) const DEADLINE_TICK: Duration = Duration::from_millis(50);
-
-/// Number of consecutive deadline checks without inbound asks after which checking stops until the
-/// next ask. With a lower value, every ask of a slow conversation restarts the checks; a higher
-/// value wakes an idle process more often.
-pub(crate) const DEADLINE_TICKS_IDLE: u32 = 20;
 
 /// Maximum number of messages on a connection without a certificate. Joining takes one, plus
 /// retries. A lower limit breaks retries; a higher one lets anyone keep a node busy.

@@ -12,13 +12,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::LocalCredentials;
 use super::listener::Shared;
 use super::permits::{ConnectionPermit, SMALL_FRAME_BYTES};
 use crate::ask::{AskResult, deadline_of};
 use crate::contract::{Peer, PresentedCertificate};
+use crate::deadline_timer::DeadlineTimer;
 use crate::frame::{
     FRAME_BYTES_MAX, Frame, FrameError, FrameReader, UNAUTHENTICATED_FRAME_BYTES_MAX,
     append_reply_bounded,
@@ -27,8 +28,7 @@ use crate::hello::{
     Hello, HelloRefused, HelloReply, PROTOCOL_VERSIONS, derive_node_id, newest_common_version,
 };
 use crate::limits::{
-    ASK_GRACE, DEADLINE_TICK, HELLO_TIMEOUT, INBOUND_ASKS_PER_PEER_MAX, READ_CHUNK_BYTES,
-    REPLY_QUEUE_BYTES_MAX,
+    ASK_GRACE, HELLO_TIMEOUT, INBOUND_ASKS_PER_PEER_MAX, READ_CHUNK_BYTES, REPLY_QUEUE_BYTES_MAX,
 };
 use crate::responder::{AskProgress, ReplySink, Responder, abandon_ask, expire};
 
@@ -85,12 +85,18 @@ pub(super) async fn serve(
     // Bytes that arrived after the hello belong to the following frames.
     let mut frames = FrameReader::new(FRAME_BYTES_MAX);
     frames.extend(&reader.into_rest());
-    let session = Arc::new(Session { shared, peer, state: Mutex::default(), wake: Notify::new() });
+    let session = Arc::new(Session {
+        shared,
+        peer,
+        state: Mutex::default(),
+        wake: Notify::new(),
+        timer: DeadlineTimer::default(),
+    });
     let end = tokio::select! {
         biased;
         end = session.write(&mut write) => end,
         end = session.read(&mut read, frames, permit) => end,
-        () = session.watch_deadlines() => return,
+        () = session.timer.run(|now| session.sweep(now)) => return,
     };
     match end {
         SessionEnd::Finished => {}
@@ -161,6 +167,7 @@ struct Session {
     state: Mutex<State>,
     /// Wakes the writer when replies are queued.
     wake: Notify,
+    timer: DeadlineTimer,
 }
 
 #[derive(Default)]
@@ -191,7 +198,8 @@ impl ReplySink for LocalAsk {
 
     fn discard(&self) {
         if let Some(session) = self.session.upgrade() {
-            drop(session.lock().asks.remove(&self.id));
+            let ended = session.remove_ask(&mut session.lock(), self.id);
+            drop(ended);
         }
     }
 }
@@ -201,9 +209,17 @@ impl Session {
         self.state.lock()
     }
 
+    fn remove_ask(&self, state: &mut State, id: u64) -> Option<Arc<LocalAsk>> {
+        let ask = state.asks.remove(&id);
+        if state.asks.is_empty() {
+            self.timer.clear();
+        }
+        ask
+    }
+
     fn reply(&self, id: u64, result: AskResult) {
         let mut state = self.lock();
-        let ended = state.asks.remove(&id);
+        let ended = self.remove_ask(&mut state, id);
         append_reply_bounded(id, result, REPLY_QUEUE_BYTES_MAX, &mut state.replies);
         drop(state);
         drop(ended);
@@ -291,6 +307,7 @@ impl Session {
         let is_accepted = n_asks < INBOUND_ASKS_PER_PEER_MAX && !state.asks.contains_key(&id);
         if is_accepted {
             state.asks.insert(id, ask.clone());
+            self.timer.add(deadline);
         } else {
             let full = format!("the link ({n_asks} requests from this command are in progress)");
             let error = AskError::from(NotDelivered::MailboxFull(full));
@@ -315,23 +332,20 @@ impl Session {
         }
     }
 
-    /// Periodically expires the asks whose deadline has passed. Never returns.
-    async fn watch_deadlines(&self) {
-        loop {
-            sleep(DEADLINE_TICK).await;
-            let now = Instant::now();
-            let late: Vec<Arc<LocalAsk>> = {
-                let state = self.lock();
-                state.asks.values().filter(|ask| ask.deadline <= now).cloned().collect()
-            };
-            for ask in late {
-                if ask.deadline + ASK_GRACE <= now {
-                    abandon_ask(ask.as_ref());
-                } else {
-                    expire(ask.as_ref());
-                }
+    /// Expires the asks whose deadline has passed. Returns the earliest deadline that is left.
+    fn sweep(&self, now: Instant) -> Option<Instant> {
+        let late: Vec<Arc<LocalAsk>> = {
+            let state = self.lock();
+            state.asks.values().filter(|ask| ask.deadline <= now).cloned().collect()
+        };
+        for ask in late {
+            if ask.deadline + ASK_GRACE <= now {
+                abandon_ask(ask.as_ref());
+            } else {
+                expire(ask.as_ref());
             }
         }
+        self.lock().asks.values().map(|ask| ask.deadline).min()
     }
 }
 

@@ -4,13 +4,13 @@ use std::sync::{Arc, Weak};
 
 use gantry_wire::{AskError, NotDelivered};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::session::Session;
 use crate::ask::AskResult;
+use crate::deadline_timer::DeadlineTimer;
 use crate::frame::Lane;
-use crate::limits::{ASK_GRACE, DEADLINE_TICK, DEADLINE_TICKS_IDLE, INBOUND_ASKS_PER_PEER_MAX};
+use crate::limits::{ASK_GRACE, INBOUND_ASKS_PER_PEER_MAX};
 use crate::responder::{AskProgress, ReplySink, Responder, abandon_ask, expire};
 
 /// The stream on which an ask arrived.
@@ -54,15 +54,13 @@ impl ReplySink for InboundAsk {
 #[derive(Default)]
 pub(super) struct InboundAsks {
     slots: Mutex<AskSlots>,
-    wake_watcher: Notify,
+    timer: DeadlineTimer,
 }
 
 #[derive(Default)]
 struct AskSlots {
     taken: Vec<Option<Arc<InboundAsk>>>,
     free: Vec<usize>,
-    /// Whether the deadline task is active.
-    is_watched: bool,
 }
 
 /// Number of slots that an idle peer keeps allocated. A larger table is freed after a burst. A
@@ -98,35 +96,13 @@ impl InboundAsks {
             Some(slot) => *slot = Some(ask.clone()),
             None => slots.taken.push(Some(ask.clone())),
         }
-        if !std::mem::replace(&mut slots.is_watched, true) {
-            session.asks.wake_watcher.notify_one();
-        }
+        session.asks.timer.add(deadline);
         Some(Responder::new(ask))
     }
 
-    /// Checks deadlines while there are asks. One task handles all asks of a peer, because a timer
-    /// per ask would cost more than the ask itself.
+    /// Expires the asks of a session when their deadlines pass. Never returns.
     pub(super) async fn watch_deadlines(session: Arc<Session>) {
-        loop {
-            session.asks.wake_watcher.notified().await;
-            let mut idle_ticks = 0;
-            while idle_ticks < DEADLINE_TICKS_IDLE {
-                sleep(DEADLINE_TICK).await;
-                session.asks.sweep(Instant::now());
-                idle_ticks = if session.asks.is_empty() { idle_ticks + 1 } else { 0 };
-            }
-            session.asks.lock().is_watched = false;
-            // An ask may have arrived between the last check and clearing the flag.
-            if !session.asks.is_empty() {
-                session.asks.lock().is_watched = true;
-                session.asks.wake_watcher.notify_one();
-            }
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        let slots = self.lock();
-        slots.free.len() == slots.taken.len()
+        session.asks.timer.run(|now| session.asks.sweep(now)).await;
     }
 
     fn release(&self, index: usize) {
@@ -136,13 +112,16 @@ impl InboundAsks {
         {
             slots.free.push(index);
         }
-        if slots.taken.len() > IDLE_SLOTS_MAX && slots.free.len() == slots.taken.len() {
-            (slots.taken, slots.free) = Default::default();
+        if slots.free.len() == slots.taken.len() {
+            self.timer.clear();
+            if slots.taken.len() > IDLE_SLOTS_MAX {
+                (slots.taken, slots.free) = Default::default();
+            }
         }
     }
 
-    /// Expires the asks whose deadline has passed.
-    pub(super) fn sweep(&self, now: Instant) {
+    /// Expires the asks whose deadline has passed. Returns the earliest deadline that is left.
+    fn sweep(&self, now: Instant) -> Option<Instant> {
         let late: Vec<Arc<InboundAsk>> = {
             let slots = self.lock();
             slots.taken.iter().flatten().filter(|ask| ask.deadline <= now).cloned().collect()
@@ -154,5 +133,6 @@ impl InboundAsks {
                 expire(ask.as_ref());
             }
         }
+        self.lock().taken.iter().flatten().map(|ask| ask.deadline).min()
     }
 }
