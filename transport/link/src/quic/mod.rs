@@ -22,6 +22,7 @@ mod slots;
 mod socket;
 mod tasks;
 mod tie_break;
+mod timer;
 mod tls;
 mod transfers;
 

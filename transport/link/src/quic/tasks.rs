@@ -14,6 +14,8 @@ use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use super::timer::ConnectionTimer;
+
 /// All tasks of one link.
 #[derive(Debug)]
 pub(super) struct Tasks {
@@ -57,7 +59,7 @@ pub(super) struct LinkRuntime(pub(super) Arc<Tasks>);
 
 impl quinn::Runtime for LinkRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(at)
+        Box::pin(ConnectionTimer::new(at))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
