@@ -231,7 +231,7 @@ impl GanetiFields {
                 return Err(invalid(&op_id));
             }
             match OpRequest::from_ganeti(&object.into())?.op {
-                OpCode::InstanceCreate(op) => Ok(op),
+                OpCode::InstanceCreate(op) => Ok(*op),
                 _ => Err(invalid(&op_id)),
             }
         };

@@ -123,10 +123,12 @@ pub struct ReferencedNames<'a> {
 
 /// Defines [`OpCode`] from a table of `Variant = "OP_ID", "noun/verb";`. The second string is the
 /// file stem of the opcode's logical unit and command. The row in `@next` belongs to the test-only
-/// next version and is not in `ALL`.
+/// next version and is not in `ALL`. A large opcode is marked `Variant in Box`, because every
+/// stored job pays for the size of the largest variant.
 macro_rules! opcodes {
     ($dollar:tt $(
-        $(#[$doc:meta])* $name:ident = $op_id:literal, $stem:literal $(-> $output:ty)?;
+        $(#[$doc:meta])* $name:ident $(in $pointer:ident)?
+            = $op_id:literal, $stem:literal $(-> $output:ty)?;
     )*
     @next {
         $(#[$next_doc:meta])* $next:ident = $next_id:literal, since $next_level:literal;
@@ -134,9 +136,8 @@ macro_rules! opcodes {
         /// An opcode with its parameters. The wire name is Ganeti's own OP_ID.
         #[derive(Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-        #[expect(clippy::large_enum_variant, reason = "a variant is the opcode's struct itself")]
         pub enum OpCode {
-            $($(#[$doc])* #[serde(rename = $op_id)] $name($name),)*
+            $($(#[$doc])* #[serde(rename = $op_id)] $name(variant_type!($name $($pointer)?)),)*
             $(#[$next_doc])*
             #[cfg(feature = "next-version")]
             #[serde(rename = $next_id)]
@@ -192,7 +193,7 @@ macro_rules! opcodes {
             fn field_refs(&mut self) -> FieldRefs<'_> {
                 let mut refs = FieldRefs::default();
                 match self {
-                    $(Self::$name(op) => Parameters::collect_refs(op, &mut refs),)*
+                    $(Self::$name(op) => <$name as Parameters>::collect_refs(op, &mut refs),)*
                     #[cfg(feature = "next-version")]
                     Self::$next(op) => Parameters::collect_refs(op, &mut refs),
                 }
@@ -201,7 +202,7 @@ macro_rules! opcodes {
 
             fn secret_params(&self) -> Option<&SecretParams> {
                 match self {
-                    $(Self::$name(op) => Parameters::secret(op),)*
+                    $(Self::$name(op) => <$name as Parameters>::secret(op),)*
                     #[cfg(feature = "next-version")]
                     Self::$next(op) => Parameters::secret(op),
                 }
@@ -222,7 +223,7 @@ macro_rules! opcodes {
                     $($op_id => {
                         let op = <$name as Parameters>::read(fields)?;
                         fields.check_unsupported(<$name as Parameters>::unsupported_fields())?;
-                        Ok(Self::$name(op))
+                        Ok(Self::from(op))
                     })*
                     other => unreachable!("{other} is not in the table"),
                 }
@@ -243,19 +244,22 @@ macro_rules! opcodes {
             #[must_use]
             pub fn summary_detail(&self) -> Option<String> {
                 match self {
-                    $(Self::$name(op) => Parameters::summary_detail(op),)*
+                    $(Self::$name(op) => <$name as Parameters>::summary_detail(op),)*
                     #[cfg(feature = "next-version")]
                     Self::$next(op) => Parameters::summary_detail(op),
                 }
             }
         }
 
-        /// Evaluates an expression on the parameters of an opcode, whichever it is.
+        /// Evaluates an expression on the parameters of an `&OpCode`, whichever it is.
         #[macro_export]
         macro_rules! on_opcode {
             ($dollar op:expr, $dollar unit:ident => $dollar body:expr) => {
                 match $dollar op {
-                    $($crate::opcodes::OpCode::$name($dollar unit) => $dollar body,)*
+                    $($crate::opcodes::OpCode::$name($dollar unit) => {
+                        let $dollar unit: &$crate::opcodes::$name = $dollar unit;
+                        $dollar body
+                    })*
                     #[cfg(feature = "next-version")]
                     $crate::opcodes::OpCode::$next($dollar unit) => $dollar body,
                 }
@@ -263,7 +267,7 @@ macro_rules! opcodes {
         }
 
         $(impl From<$name> for OpCode {
-            fn from(op: $name) -> Self { Self::$name(op) }
+            fn from(op: $name) -> Self { Self::$name(op.into()) }
         })*
 
         $(impl Operation for $name {
@@ -279,6 +283,15 @@ macro_rules! opcodes {
         impl From<$next> for OpCode {
             fn from(op: $next) -> Self { Self::$next(op) }
         }
+    };
+}
+
+macro_rules! variant_type {
+    ($name:ident) => {
+        $name
+    };
+    ($name:ident $pointer:ident) => {
+        $pointer<$name>
     };
 }
 
@@ -299,7 +312,7 @@ opcodes! {
     /// Replaces certificates.
     ClusterRenewCrypto = "OP_CLUSTER_RENEW_CRYPTO", "cluster/renew_crypto";
     /// Changes the cluster's settings.
-    ClusterSetParams = "OP_CLUSTER_SET_PARAMS", "cluster/modify" -> Option<SubmittedJobs>;
+    ClusterSetParams in Box = "OP_CLUSTER_SET_PARAMS", "cluster/modify" -> Option<SubmittedJobs>;
     /// Renames the cluster.
     ClusterRename = "OP_CLUSTER_RENAME", "cluster/rename" -> ClusterName;
     /// Runs the hooks for a changed configuration.
@@ -346,13 +359,14 @@ opcodes! {
     /// Controls the power of machines, or queries their health.
     OobCommand = "OP_OOB_COMMAND", "node/power" -> Vec<OobReport>;
     /// Creates an instance.
-    InstanceCreate = "OP_INSTANCE_CREATE", "instance/create" -> Vec<NodeName>;
+    InstanceCreate in Box = "OP_INSTANCE_CREATE", "instance/create" -> Vec<NodeName>;
     /// Creates an instance as a copy of another one.
     InstanceClone = "OP_INSTANCE_CLONE", "instance/clone" -> Vec<NodeName>;
     /// Creates several instances.
     InstanceMultiAlloc = "OP_INSTANCE_MULTI_ALLOC", "instance/batch_create" -> BatchAllocation;
     /// Changes an instance.
-    InstanceSetParams = "OP_INSTANCE_SET_PARAMS", "instance/modify" -> Vec<ParameterChange>;
+    InstanceSetParams in Box = "OP_INSTANCE_SET_PARAMS", "instance/modify"
+        -> Vec<ParameterChange>;
     /// Renames an instance.
     InstanceRename = "OP_INSTANCE_RENAME", "instance/rename" -> InstanceName;
     /// Moves an instance to another node group.
@@ -569,6 +583,12 @@ mod tests {
     fn the_summary_names_the_object() {
         let op = OpCode::from(InstanceStartup::new(InstanceName::new("web1").expect("valid")));
         assert_eq!(op.summary(), "INSTANCE_STARTUP(web1)");
+    }
+
+    #[test]
+    fn large_opcodes_are_boxed() {
+        let size = size_of::<OpCode>();
+        assert!(size <= 512, "every opcode takes {size} bytes; mark the largest with `in Box`");
     }
 
     #[test]

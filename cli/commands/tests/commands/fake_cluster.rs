@@ -23,7 +23,7 @@ use gantry_model::messages::{
     WaitReason, WriteConsole, local_path, workflows_path,
 };
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{InstanceCreate, JobStatus, NewJob, OpCode, OpRequest};
+use gantry_model::opcodes::{JobStatus, NewJob, OpCode, OpRequest};
 use gantry_model::query::{Cell, FieldKind, Resource, Table};
 use gantry_model::rpc::calls::ProgramResult;
 use gantry_model::rpc::progress::{Activity, Progress};
@@ -171,10 +171,10 @@ fn scripted_updates(op: &OpRequest) -> VecDeque<JobChange> {
         ))
     };
     let changes = match &op.op {
-        OpCode::InstanceCreate(InstanceCreate { pnode: Some(node), .. })
-            if node.as_str() == "nodd1" =>
+        OpCode::InstanceCreate(op)
+            if op.pnode.as_ref().is_some_and(|node| node.as_str() == "nodd1") =>
         {
-            vec![unknown("Node", node.as_str())]
+            vec![unknown("Node", "nodd1")]
         }
         OpCode::InstanceCreate(_) => vec![
             job_change(JobStatus::Running, &[(LogKind::Message, "* disk 0, size 64M")], 1),

@@ -111,7 +111,7 @@ async fn info() {
 
 fn last_create_op(session: &Session) -> InstanceCreate {
     match session.cluster.submitted().pop().map(|request| request.op) {
-        Some(OpCode::InstanceCreate(op)) => op,
+        Some(OpCode::InstanceCreate(op)) => *op,
         other => panic!("{other:?}"),
     }
 }
