@@ -39,14 +39,18 @@ pub const SNAPSHOT_INTERVAL_ENTRIES: u64 = 20_000;
 /// fewer catches up from the log instead of a snapshot. A higher value only costs disk space.
 pub const KEPT_ENTRIES: u64 = 5_000;
 
-/// Size of the cache of recently written or read log entries, which serves up-to-date followers and
-/// the state machine. A lower value causes disk reads. The resident memory is twice this size,
-/// because each entry is cached both encoded and decoded.
+/// Size of the cache of recently written log entries, which serves up-to-date followers and the
+/// state machine. A lower value causes disk reads. The resident memory is three to four times this
+/// size, because each entry is cached both encoded and decoded.
 pub const LOG_CACHE_BYTES: usize = 1024 * 1024;
+
+/// The part of [`LOG_CACHE_BYTES`] that committed entries may fill, and so what an idle member
+/// keeps. With a lower value, a follower that lags a little is served from the disk.
+pub(crate) const LOG_CACHE_COMMITTED_BYTES: usize = 256 * 1024;
 
 /// Size of redb's page cache. Only the few pages at the right edge of the B-tree are hot. A lower
 /// value rereads them for every commit; a higher one wastes resident memory.
-pub const PAGE_CACHE_BYTES: usize = 1024 * 1024;
+pub const PAGE_CACHE_BYTES: usize = 256 * 1024;
 
 /// Length of the log writer's queue, in operations of up to one batch of entries each. When it is
 /// full, Raft waits for the disk. With a lower value a short disk stall would cause that; a higher
@@ -125,7 +129,7 @@ pub const SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Bytes of history records that are buffered before they are written. They are also written with
 /// every snapshot. A lower value costs more flushes; a higher one costs memory.
-pub const HISTORY_FLUSH_BYTES: usize = 1024 * 1024;
+pub const HISTORY_FLUSH_BYTES: usize = 256 * 1024;
 
 /// Size at which a chunk of history for another member is complete. A lower value costs round
 /// trips; a higher one delays other traffic on the connection.

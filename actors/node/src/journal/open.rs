@@ -11,7 +11,7 @@ use super::tables::{FORMAT, META_FORMAT, Tables};
 
 /// The size of the page cache. It holds the steps of unsettled jobs, a few hundred kilobytes on a
 /// busy node. A lower value makes lookups read the disk; a higher one wastes memory on every node.
-const CACHE_BYTES: usize = 1024 * 1024;
+const CACHE_BYTES: usize = 512 * 1024;
 
 /// Where a journal is kept.
 #[derive(Clone)]

@@ -21,7 +21,7 @@ use super::convert;
 use super::stopper::HaltReason;
 use super::types::{Config, LogEntry, LogId, Vote};
 use super::writer::{Completion, WriteQueue, WriteRequest};
-use crate::config::{APPEND_BYTES_MAX, LOG_CACHE_BYTES};
+use crate::config::{APPEND_BYTES_MAX, LOG_CACHE_BYTES, LOG_CACHE_COMMITTED_BYTES};
 use crate::disk::level_file::LevelFile;
 use crate::disk::log_file::{LogFile, LogMetadata, LogWrite};
 use crate::disk::{Disk, DiskError};
@@ -363,15 +363,16 @@ impl State {
         self.cache.insert(record.id.index, CachedEntry { entry, cost_bytes });
     }
 
-    /// Evicts the oldest durable entries until the cache is within its limit.
+    /// Evicts the oldest durable entries until the cache is within its limits.
     fn shrink_cache(&mut self) {
-        while self.cache_bytes > LOG_CACHE_BYTES {
-            match self.cache.first_entry() {
-                Some(oldest) if *oldest.key() < self.durable_end => {
-                    self.cache_bytes -= oldest.remove().cost_bytes;
-                }
-                Some(_) | None => break,
+        while let Some(oldest) = self.cache.first_entry() {
+            let index = *oldest.key();
+            let is_committed = index <= self.committed_index;
+            let bytes_max = if is_committed { LOG_CACHE_COMMITTED_BYTES } else { LOG_CACHE_BYTES };
+            if index >= self.durable_end || self.cache_bytes <= bytes_max {
+                break;
             }
+            self.cache_bytes -= oldest.remove().cost_bytes;
         }
     }
 
