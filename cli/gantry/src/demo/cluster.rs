@@ -216,6 +216,8 @@ impl DemoCluster {
         let log = self.directory.join(format!("node{node}.log"));
         let command = Command::new(&self.program)
             .args(["daemon", "--state-dir", &state])
+            // As in the systemd unit: memory that one thread frees is of use to the others.
+            .env("MALLOC_ARENA_MAX", "1")
             .env("GANTRY_LOG", std::env::var("GANTRY_LOG").unwrap_or_else(|_| "info".into()));
         let daemon = RealRunner
             .spawn_daemon(command, &log)

@@ -15,7 +15,8 @@ const PRELUDE: &str = r#"daemon() { pgrep -xf -- "$gantry daemon --state-dir $1"
 const SCRIPTS: [(&str, &str); 3] = [
     (
         "start-all",
-        r#"for node in "$dir"/node*/; do
+        r#"export MALLOC_ARENA_MAX=1
+for node in "$dir"/node*/; do
   node=${node%/}
   daemon "$node" >/dev/null ||
     setsid -f "$gantry" daemon --state-dir "$node" >>"$node.log" 2>&1 </dev/null
