@@ -23,6 +23,10 @@ use crate::raft::types::Config;
 /// lower value would reject a member whose disk was briefly slow.
 const TRANSFER_SILENCE_TIMEOUT: Duration = ELECTION_TIMEOUT_MAX;
 
+/// Interval at which the target of a leadership transfer is asked until it answers. A lower value
+/// costs messages; a higher one delays the transfer.
+const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// How long a new learner may be unresponsive while it catches up. No other membership change can
 /// run meanwhile. A lower value resends the log to a node that was only busy; a higher one delays
 /// voter replacement and node removal if the learner has died.
@@ -172,7 +176,11 @@ impl Store {
             if start.elapsed() > TRANSFER_SILENCE_TIMEOUT {
                 return Err(StoreError::NotEligible { node, reason: "it does not answer" });
             }
-            tokio::time::sleep(HEARTBEAT_INTERVAL / 10).await;
+            // A handover should not wait for the periodic heartbeat.
+            let trigger = self.inner.raft.trigger();
+            let heartbeat = self.inner.context.clone().enter(trigger.heartbeat());
+            heartbeat.await.map_err(|_fatal| self.inner.stopped_error())?;
+            tokio::time::sleep(RESPONSE_POLL_INTERVAL).await;
         }
         Ok(())
     }
