@@ -142,22 +142,36 @@ const ROUTINE_NEIGHBORS_MAX: usize = 2;
 /// The number of following nodes in its group that each node connects to with `--live`.
 const LIVE_NEIGHBORS_MAX: usize = 32;
 
+/// The number of connections that `--live` shares out in a group: all pairs of 33 nodes. A lower
+/// value misses more blocked pairs; each connection costs two nodes a handshake.
+const LIVE_PROBES_PER_GROUP: usize = (LIVE_NEIGHBORS_MAX + 1) * LIVE_NEIGHBORS_MAX;
+
+/// The number of neighbors of each node in a group of `n_nodes`, which must not be zero.
+fn count_neighbors(depth: CheckDepth, n_nodes: usize) -> usize {
+    let n_wanted = match depth {
+        CheckDepth::Routine => ROUTINE_NEIGHBORS_MAX,
+        CheckDepth::Live => {
+            (LIVE_PROBES_PER_GROUP / n_nodes).clamp(ROUTINE_NEIGHBORS_MAX, LIVE_NEIGHBORS_MAX)
+        }
+    };
+    n_wanted.min(n_nodes - 1)
+}
+
 /// Assigns each node that can run guests the neighbors that it must connect to.
 fn assign_neighbors(
     state: &ClusterState,
     depth: CheckDepth,
     checks: &mut BTreeMap<NodeUuid, HealthCheck>,
 ) {
-    let n_neighbors =
-        if matches!(depth, CheckDepth::Live) { LIVE_NEIGHBORS_MAX } else { ROUTINE_NEIGHBORS_MAX };
     let mut rings = BTreeMap::<GroupUuid, Vec<&Node>>::new();
     let hosts = checks.iter().filter(|(_, check)| !check.hypervisors.is_empty());
     for node in hosts.filter_map(|(node, _)| state.nodes.get(node)) {
         rings.entry(node.group).or_default().push(node);
     }
     for ring in rings.values() {
+        let n_neighbors = count_neighbors(depth, ring.len());
         for (position, node) in ring.iter().enumerate() {
-            let next = ring.iter().cycle().skip(position + 1).take(n_neighbors.min(ring.len() - 1));
+            let next = ring.iter().cycle().skip(position + 1).take(n_neighbors);
             let next = next.map(|neighbor| (neighbor.uuid, neighbor.address.clone()));
             checks.entry(node.uuid).or_default().neighbors.extend(next);
         }
@@ -344,5 +358,16 @@ impl Evidence {
     pub fn is_reachable(&self, node: &Node) -> bool {
         let is_connected = self.observed.node(node.uuid).is_some_and(|observed| observed.connected);
         !node.offline && (is_connected || node.witness)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_live_check_probes_all_pairs_of_a_small_group_and_few_of_a_large_one() {
+        let counts = [1, 3, 33, 100, 300, 1_000].map(|n| count_neighbors(CheckDepth::Live, n));
+        assert_eq!(counts, [0, 2, 32, 10, 3, 2]);
     }
 }
