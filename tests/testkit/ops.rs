@@ -6,10 +6,10 @@ use std::path::Path;
 use gantry_model::config::{DiskTemplate, JobPlacement};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::opcodes::{
-    ClusterSetParams, DiskRequest, GroupRename, InstanceActivateDisks, InstanceCreate,
-    InstanceFailover, InstanceGrowDisk, InstanceMigrate, InstanceMove, InstanceReboot,
-    InstanceRemove, InstanceReplaceDisks, InstanceSetParams, InstanceShutdown, InstanceStartup,
-    NodeRemove, NodeSetParams, RebootType, ReplaceMode, TestDelay,
+    ClusterSetParams, ClusterVerifyGroup, DiskRequest, GroupRename, InstanceActivateDisks,
+    InstanceCreate, InstanceFailover, InstanceGrowDisk, InstanceMigrate, InstanceMove,
+    InstanceReboot, InstanceRemove, InstanceReplaceDisks, InstanceSetParams, InstanceShutdown,
+    InstanceStartup, NodeRemove, NodeSetParams, RebootType, ReplaceMode, TestDelay,
 };
 use gantry_model::units::{MiB, Millis};
 use gantry_sim::MachineNumber;
@@ -248,5 +248,18 @@ pub fn delay_on(machine: MachineNumber, duration_ms: u64) -> TestDelay {
         on_nodes: vec![node_name(machine)],
         no_locks: false,
         ..TestDelay::default()
+    }
+}
+
+/// Examines all nodes of the default group, as `gnt-cluster verify --live --error-codes` does.
+#[must_use]
+pub fn verify_live() -> ClusterVerifyGroup {
+    ClusterVerifyGroup {
+        group_name: "default".parse().expect("a valid name"),
+        debug_simulate_errors: false,
+        error_codes: true,
+        ignore_errors: Vec::new(),
+        verbose: false,
+        skip_checks: Vec::new(),
     }
 }

@@ -90,6 +90,8 @@ pub(crate) struct NodeEnv {
     pub(crate) firewall: ActorHandle<crate::firewall::FirewallActor>,
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
+    /// The nodes that the last health check could not connect to.
+    pub(crate) unreachable_neighbors: parking_lot::Mutex<Vec<NodeUuid>>,
     journal: Arc<Journal>,
     platform: Platform,
     calls: watch::Sender<usize>,
@@ -137,6 +139,7 @@ impl NodeEnv {
             metadata: ActorHandle::default(),
             firewall: ActorHandle::default(),
             link: OnceLock::new(),
+            unreachable_neighbors: parking_lot::Mutex::default(),
             journal,
             platform: system.platform().clone(),
             calls: watch::Sender::new(0),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_model::opcodes::{ClusterVerifyGroup, NodeSetParams};
+use gantry_model::opcodes::NodeSetParams;
 use gantry_model::units::Millis;
 use gantry_model::verify::{Code, Finding};
 use gantry_runtime::simulate;
@@ -113,19 +113,26 @@ fn two_nodes_that_only_the_master_reaches_are_reported_until_they_reach_each_oth
     });
 }
 
+#[test]
+fn a_neighbor_that_answers_late_is_not_reported() {
+    simulate(async {
+        let cluster = with_web1().await;
+        let client = cluster.client();
+        cluster.partition(SECOND, THIRD);
+        let job = client.submit_one(ops::verify_live()).await;
+        tokio::time::sleep(Duration::from_secs(7)).await;
+        cluster.heal(SECOND, THIRD);
+        let log = client.wait(job).await.expect_success().log;
+        assert!(log.iter().all(|line| !line.text.contains("ENODENET")), "{log:?}");
+    });
+}
+
 // covers: V21 X134
 #[test]
 fn a_failing_verify_hook_is_an_error() {
     simulate(async {
         let cluster = with_web1().await;
-        let op = ClusterVerifyGroup {
-            group_name: "default".parse().expect("valid"),
-            debug_simulate_errors: false,
-            error_codes: true,
-            ignore_errors: Vec::new(),
-            verbose: false,
-            skip_checks: Vec::new(),
-        };
+        let op = ops::verify_live();
         let verify_log = async || {
             let log = cluster.client().run_ok(op.clone()).await.log;
             log.into_iter().map(|line| line.text).collect::<Vec<_>>().join("\n")

@@ -11,9 +11,13 @@ use gantry_wire::Access;
 use crate::bulk::connect;
 use crate::env::NodeEnv;
 
-/// How long connecting to another node may take. A lower value would report a node that is merely
-/// busy as unreachable; with a higher one, `verify` would time out waiting for this node.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How long each of two attempts to connect to another node may take. A lower value would report a
+/// node that is merely busy as unreachable; a higher one delays `verify --live`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The timeout of the only attempt if the previous check has already failed. With a higher value,
+/// every `verify` would time out waiting for this node until the network is repaired.
+const RECHECK_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// A bulk stream without data. Any answer proves that both directions work.
 pub(crate) struct Probe;
@@ -25,15 +29,27 @@ impl BulkKind for Probe {
 }
 
 pub(super) async fn find_unreachable(env: &NodeEnv, check: &HealthCheck) -> Vec<NodeUuid> {
+    let failed_before = env.unreachable_neighbors.lock().clone();
     let probe = async |(node, address): &(NodeUuid, String)| {
-        let connecting = connect::<Probe>(env.link.get(), *node, address, &());
-        let is_reached = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(Err(error)) => !matches!(error, BulkError::Unreachable { .. }),
-            Ok(Ok(_)) => true,
-            Err(_) => false,
+        let is_reached = if failed_before.contains(node) {
+            can_connect(env, *node, address, RECHECK_TIMEOUT).await
+        } else {
+            can_connect(env, *node, address, CONNECT_TIMEOUT).await
+                || can_connect(env, *node, address, CONNECT_TIMEOUT).await
         };
         (!is_reached).then_some(*node)
     };
     let results = futures_util::future::join_all(check.neighbors.iter().map(probe)).await;
-    results.into_iter().flatten().collect()
+    let unreachable: Vec<NodeUuid> = results.into_iter().flatten().collect();
+    env.unreachable_neighbors.lock().clone_from(&unreachable);
+    unreachable
+}
+
+async fn can_connect(env: &NodeEnv, node: NodeUuid, address: &str, timeout: Duration) -> bool {
+    let connecting = connect::<Probe>(env.link.get(), node, address, &());
+    match tokio::time::timeout(timeout, connecting).await {
+        Ok(Err(error)) => !matches!(error, BulkError::Unreachable { .. }),
+        Ok(Ok(_)) => true,
+        Err(_) => false,
+    }
 }
