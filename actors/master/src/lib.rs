@@ -7,6 +7,7 @@
 mod cluster;
 mod context;
 mod down_nodes;
+mod fan_out;
 pub mod job;
 mod keys;
 mod lock_waits;

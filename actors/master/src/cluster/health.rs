@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use super::ClusterActor;
 use super::query_pool::is_read_only;
 use crate::context::MasterContext;
+use crate::fan_out::join_limited;
 use crate::job::gather_facts;
 
 /// How often to poll for changes. A longer interval makes "first seen" less exact.
@@ -217,7 +218,8 @@ impl HealthCheckRun {
                 let examine = |(node, request)| {
                     examine_node(&context, &health, &before, &work, node, request)
                 };
-                futures_util::future::join_all(due.into_iter().map(examine)).await;
+                let examinations: Vec<_> = due.into_iter().map(examine).collect();
+                join_limited(examinations).await;
             };
             ctx.spawn_then(examining, |_, (), _| {});
         });

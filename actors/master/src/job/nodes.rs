@@ -16,6 +16,7 @@ use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId}
 
 use super::{JobActor, JobUpdate, NODE_REPLY_TIMEOUT};
 use crate::context::MasterContext;
+use crate::fan_out::join_limited;
 use crate::job::secrets;
 
 /// How long to wait for a disconnected node that is down, offline or abandoned. A lower value
@@ -160,7 +161,7 @@ pub(crate) async fn gather_facts(
             (node, queries, answer)
         }
     });
-    for (node, queries, answer) in futures_util::future::join_all(requests).await {
+    for (node, queries, answer) in join_limited(requests.collect()).await {
         let facts = facts_from_reply(&context, &queries, answer);
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
     }
