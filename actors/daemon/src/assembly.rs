@@ -352,6 +352,8 @@ async fn track_node_addresses(link: Arc<dyn Link>, store: Store) {
         revision.borrow_and_update();
         let nodes = store.snapshot().nodes.clone();
         if !nodes.ptr_eq(&known) {
+            let members = nodes.values().filter(|node| node.should_be_raft_member());
+            link.set_preferred_peers(members.map(|node| node.uuid.into()).collect());
             let is_new_address = |node: &&Arc<Node>| {
                 node.uuid != store.node()
                     && known.get(&node.uuid).is_none_or(|old| old.address != node.address)

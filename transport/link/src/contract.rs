@@ -167,6 +167,10 @@ pub trait Link: Send + Sync + 'static {
     /// proof of death, it sees [`Certainty::Silent`].
     fn remove_peer(&self, node: NodeId);
 
+    /// Names the nodes whose handshakes never wait behind those of other peers, replacing any
+    /// earlier set. This has no effect on a link that does not queue handshakes.
+    fn set_preferred_peers(&self, _nodes: BTreeSet<NodeId>) {}
+
     /// Queues a one-way message.
     ///
     /// # Errors

@@ -116,6 +116,14 @@ const HANDSHAKES_MAX: usize = 384;
 /// other peers wait longer for a slot.
 pub(crate) const HANDSHAKE_SLOT_HOLD_MIN: Duration = Duration::from_millis(1500);
 
+/// Number of handshakes of one kind that may start per [`HANDSHAKE_WINDOW`]. Messages on existing
+/// connections wait for such a burst, 1.5 ms per handshake. A lower value slows reconnects.
+pub(crate) const HANDSHAKES_PER_WINDOW: usize = 8;
+
+/// With [`HANDSHAKES_PER_WINDOW`], this allows 320 handshakes a second, or half a core. With a
+/// higher value, a peer that waits behind [`HANDSHAKES_MAX`] others exceeds its [`DIAL_TIMEOUT`].
+pub(crate) const HANDSHAKE_WINDOW: Duration = Duration::from_millis(25);
+
 /// Peers whose source address is not validated may use 1/N of [`HANDSHAKES_MAX`]. A higher N costs
 /// more ordinary connections an extra round trip; a lower N gives more slots to spoofed addresses.
 pub(crate) const UNVALIDATED_SHARE_DIVISOR: usize = 4;

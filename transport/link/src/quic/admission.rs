@@ -6,8 +6,11 @@
 //! full, a peer must first validate its address with a QUIC retry, which costs the peer a round
 //! trip and us nothing. If no slot is available, the attempt is ignored. The peer retransmits
 //! shortly afterwards, so it gets in as soon as a slot is free.
+//!
+//! An admitted handshake then waits for its turn ([`Pacer`]), and so does a dial. Preferred nodes
+//! have a third pool and never wait, because an election may depend on their connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -18,14 +21,20 @@ use tokio::time::{Instant, sleep_until};
 
 use super::handshake::accept;
 use super::hub::Hub;
+use super::pacing::Pacer;
 use super::slots::{Claim, Slot, SlotPool, claims_for_addr};
 use crate::limits::{HANDSHAKE_SLOT_HOLD_MIN, UNVALIDATED_SHARE_DIVISOR};
 use crate::log_throttle::LogThrottle;
 
 /// The pools of handshake slots, and the addresses of known nodes.
 pub(super) struct AdmissionControl {
+    preferred: SlotPool,
     nodes: SlotPool,
     others: SlotPool,
+    node_pacer: Pacer,
+    other_pacer: Pacer,
+    dial_pacer: Pacer,
+    preferred_nodes: Mutex<BTreeSet<NodeId>>,
     known_nodes: Mutex<BTreeMap<SocketAddr, NodeId>>,
     ignored: Mutex<LogThrottle>,
 }
@@ -42,11 +51,16 @@ enum Decision {
 }
 
 impl AdmissionControl {
-    /// Creates two pools of `n_slots` each: one for known nodes and one for all other peers.
+    /// Creates pools of `n_slots` each for preferred nodes, other known nodes and all other peers.
     pub(super) fn new(n_slots: usize) -> Self {
         Self {
+            preferred: SlotPool::new(n_slots),
             nodes: SlotPool::new(n_slots),
             others: SlotPool::new(n_slots),
+            node_pacer: Pacer::default(),
+            other_pacer: Pacer::default(),
+            dial_pacer: Pacer::default(),
+            preferred_nodes: Mutex::default(),
             known_nodes: Mutex::default(),
             ignored: Mutex::default(),
         }
@@ -59,6 +73,32 @@ impl AdmissionControl {
         known.extend(addrs.iter().map(|addr| (to_canonical(*addr), node)));
     }
 
+    /// Replaces the set of preferred nodes.
+    pub(super) fn set_preferred(&self, nodes: BTreeSet<NodeId>) {
+        *self.preferred_nodes.lock() = nodes;
+    }
+
+    fn is_preferred(&self, node: NodeId) -> bool {
+        self.preferred_nodes.lock().contains(&node)
+    }
+
+    /// Waits until `node` may be dialed.
+    pub(super) async fn wait_to_dial(&self, node: NodeId) {
+        if !self.is_preferred(node) {
+            self.dial_pacer.wait_for_turn().await;
+        }
+    }
+
+    /// Waits until the admitted handshake with `from` may start.
+    async fn wait_to_accept(&self, from: SocketAddr) {
+        let node = self.known_nodes().get(&to_canonical(from)).copied();
+        match node {
+            Some(node) if self.is_preferred(node) => {}
+            Some(_) => self.node_pacer.wait_for_turn().await,
+            None => self.other_pacer.wait_for_turn().await,
+        }
+    }
+
     fn known_nodes(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, NodeId>> {
         self.known_nodes.lock()
     }
@@ -67,7 +107,11 @@ impl AdmissionControl {
     fn decide(&self, from: SocketAddr, is_validated: bool) -> Decision {
         let from = to_canonical(from);
         let node = self.known_nodes().get(&from).copied();
-        let pool = if node.is_some() { &self.nodes } else { &self.others };
+        let pool = match node {
+            Some(node) if self.is_preferred(node) => &self.preferred,
+            Some(_) => &self.nodes,
+            None => &self.others,
+        };
         if !is_validated && pool.is_share_used(UNVALIDATED_SHARE_DIVISOR) {
             return Decision::Retry;
         }
@@ -104,6 +148,7 @@ pub(super) async fn accept_loop(hub: Arc<Hub>, endpoint: Endpoint) {
                 let task_hub = hub.clone();
                 let hold_until = Instant::now() + HANDSHAKE_SLOT_HOLD_MIN;
                 hub.tasks.spawn(async move {
+                    task_hub.admission.wait_to_accept(from).await;
                     if !accept(task_hub, incoming).await {
                         sleep_until(hold_until).await;
                     }
@@ -173,6 +218,28 @@ mod tests {
             is_admitted(&admission, addrs[0]),
             "the address now uses the pool for unknown peers"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_storm_of_nodes_does_not_delay_a_preferred_one() {
+        let admission = AdmissionControl::new(16);
+        let addr_of = |n: u16| SocketAddr::from(([10, 0, 0, 1], n));
+        let id_of = |n: u16| NodeId(Uuid::from_u128(n.into()));
+        for n in 0..=17 {
+            admission.set_node_addrs(id_of(n), &[addr_of(n)]);
+        }
+        admission.set_preferred(BTreeSet::from([id_of(0)]));
+        let held = exhaust_slots(&admission, addr_of);
+        assert_eq!(held.len(), 16);
+        for n in 1..=16 {
+            admission.wait_to_accept(addr_of(n)).await;
+        }
+        let began = Instant::now();
+        assert!(is_admitted(&admission, "10.0.0.1:0"));
+        admission.wait_to_accept(addr_of(0)).await;
+        assert_eq!(Instant::now(), began);
+        admission.wait_to_accept(addr_of(17)).await;
+        assert!(Instant::now() > began, "another node has to wait");
     }
 
     #[test]

@@ -20,6 +20,7 @@ use super::close_code::CloseCode;
 use super::handshake::{DialError, Rejection, dial};
 use super::inbound_asks::InboundAsks;
 use super::lane::{accept_lanes, dial_lane};
+use super::pacing::with_jitter;
 use super::session::Session;
 use super::slots::{Claim, Slot, SlotPool, claims_for_addr};
 use super::socket::{Purpose, transport_config};
@@ -308,12 +309,15 @@ pub(super) fn server_config(
 
 async fn keep_dialing(hub: Arc<Hub>, cell: Arc<PeerCell>) {
     let mut backoff = BACKOFF_INITIAL;
-    while let Some(addrs) = cell.next_dial_targets(Instant::now()) {
+    while cell.next_dial_targets(Instant::now()).is_some() {
+        hub.admission.wait_to_dial(cell.node).await;
+        // The peer may have connected meanwhile.
+        let Some(addrs) = cell.next_dial_targets(Instant::now()) else { return };
         if let Err(error) = dial_any(&hub, &addrs, Some(cell.node)).await {
             let reason = error.format_with_cause();
             tracing::debug!(peer = %cell.node, reason, "dial failed");
             cell.record_failure(reason);
-            sleep(backoff).await;
+            sleep(with_jitter(backoff, hub.boot, cell.node)).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }

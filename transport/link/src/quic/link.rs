@@ -1,5 +1,6 @@
 //! [`QuicLink`]: startup, shutdown and its implementation of [`Link`].
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -381,6 +382,10 @@ impl Link for QuicLink {
         if let Some(session) = cell.close(true, "the peer was forgotten") {
             session.connection.close(CloseCode::Forgotten.number(), b"you were forgotten");
         }
+    }
+
+    fn set_preferred_peers(&self, nodes: BTreeSet<NodeId>) {
+        self.hub.admission.set_preferred(nodes);
     }
 
     fn tell(&self, to: NodeId, envelope: Envelope) -> Result<(), NotDelivered> {

@@ -16,6 +16,7 @@ mod hub;
 mod inbound_asks;
 mod lane;
 mod link;
+mod pacing;
 mod renewal;
 mod session;
 mod slots;
