@@ -189,6 +189,10 @@ impl LaneRunner {
         reader: FrameReader,
         first: BytesMut,
     ) {
+        if self.lane == Lane::Control {
+            // The default is 0. This fails only if the stream is closed, which writing reports too.
+            drop(send.set_priority(1));
+        }
         let end = {
             let mut read = pin!(self.read(&mut recv, reader));
             let mut write = pin!(self.write(&mut send, first));
