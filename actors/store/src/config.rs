@@ -79,6 +79,17 @@ pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(600);
 /// disk; a higher one notices a lost request late.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a heartbeat or a request for a vote may wait in queues before it is dropped. With a
+/// lower value, a member that is merely busy gets none of them, and no leader can stay or be
+/// elected; a higher one queues more of them for a dead member.
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a leader waits for the reply to a heartbeat before it sends the next one. A lower value
+/// discards replies that would still extend the lease; with a higher one, a follower whose disk
+/// delays its replies hears nothing for a whole lease.
+pub(crate) const HEARTBEAT_REPLY_TIMEOUT: Duration =
+    ELECTION_TIMEOUT_MAX.saturating_sub(HEARTBEAT_INTERVAL);
+
 /// Timeout of one snapshot chunk. For the last chunk it includes installing the snapshot.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -27,8 +27,8 @@ use super::convert;
 use super::state_machine::PublishedState;
 use super::types::{Config, Snapshot, Vote};
 use crate::config::{
-    APPEND_TIMEOUT, RaftTransport, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIMEOUT,
-    TransportError,
+    APPEND_TIMEOUT, DELIVERY_TIMEOUT, HEARTBEAT_REPLY_TIMEOUT, RaftTransport, SNAPSHOT_CHUNK_BYTES,
+    SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIMEOUT, TransportError,
 };
 use crate::disk::checksum::file_checksum;
 use crate::formats::{
@@ -104,6 +104,26 @@ impl Peer {
         }
     }
 
+    /// Sends an append request without entries. It is still delivered after the wait has ended,
+    /// because even a late heartbeat keeps the follower from starting an election.
+    async fn send_heartbeat(
+        &self,
+        call: RaftCall,
+        option: &RPCOption,
+    ) -> Result<RaftAnswer, RpcError> {
+        let action = RPCTypes::AppendEntries;
+        let timeout = extend_timeout(option, HEARTBEAT_REPLY_TIMEOUT);
+        match tokio::time::timeout(timeout, self.call(action, call, DELIVERY_TIMEOUT)).await {
+            Ok(answer) => answer,
+            Err(_) => Err(RPCError::Timeout(Timeout {
+                action,
+                id: self.node_id,
+                target: self.target,
+                timeout,
+            })),
+        }
+    }
+
     async fn request_vote(
         &self,
         request: VoteRequest<Config>,
@@ -118,7 +138,8 @@ impl Peer {
                 .as_ref()
                 .map(convert::vote_repr),
         });
-        let answer = self.call(RPCTypes::Vote, call, option.hard_ttl()).await;
+        let timeout = extend_timeout(option, DELIVERY_TIMEOUT);
+        let answer = self.call(RPCTypes::Vote, call, timeout).await;
         if answer.is_err() && !fault_injection::is_enabled(Guard::Quorum) {
             return Ok(VoteResponse::new(request.vote, request.last_log_id, true));
         }
@@ -183,6 +204,12 @@ impl Peer {
     }
 }
 
+/// Replaces the timeout that openraft suggests, which accepts later replies too. Without the quorum
+/// guard a timeout counts as agreement, and the simulation notices that only if it comes soon.
+fn extend_timeout(option: &RPCOption, timeout: Duration) -> Duration {
+    if fault_injection::is_enabled(Guard::Quorum) { timeout } else { option.hard_ttl() }
+}
+
 fn unexpected_answer(answer: &RaftAnswer) -> RpcError {
     let kind = match answer {
         RaftAnswer::Vote(_) => "vote",
@@ -205,14 +232,17 @@ impl RaftNetworkV2<Config> for Peer {
         request: AppendEntriesRequest<Config>,
         option: RPCOption,
     ) -> Result<AppendResult<Config>, RpcError> {
-        let timeout = if request.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
         let call = RaftCall::Append(AppendCall {
             vote: convert::vote_repr(&request.vote),
             prev: request.prev_log_id.as_ref().map(convert::log_id_repr),
             entries: request.entries.iter().map(convert::log_record).collect(),
             commit: request.leader_commit.as_ref().map(convert::log_id_repr),
         });
-        let answer = self.call(RPCTypes::AppendEntries, call, timeout).await;
+        let answer = if request.entries.is_empty() {
+            self.send_heartbeat(call, &option).await
+        } else {
+            self.call(RPCTypes::AppendEntries, call, APPEND_TIMEOUT).await
+        };
         if answer.is_err() && !fault_injection::is_enabled(Guard::Quorum) {
             let last_sent = request.entries.last().map(|entry| entry.log_id);
             return Ok(Ok(last_sent.or(request.prev_log_id)));

@@ -9,6 +9,7 @@ mod history;
 mod levels;
 mod network;
 mod one_voter;
+mod overload;
 mod power;
 mod recovery;
 mod three_voters;

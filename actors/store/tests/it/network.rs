@@ -25,6 +25,7 @@ struct NetworkState {
     stores: BTreeMap<NodeUuid, Store>,
     cut: BTreeSet<(NodeUuid, NodeUuid)>,
     rng: StdRng,
+    extra_delay: Duration,
     start: Instant,
     trace: Vec<String>,
     n_chunks: u64,
@@ -43,6 +44,7 @@ impl Network {
             stores: BTreeMap::new(),
             cut: BTreeSet::new(),
             rng: StdRng::seed_from_u64(seed),
+            extra_delay: Duration::ZERO,
             start: Instant::now(),
             trace: Vec::new(),
             n_chunks: 0,
@@ -72,6 +74,11 @@ impl Network {
             state.cut.insert((node, *other));
             state.cut.insert((*other, node));
         }
+    }
+
+    /// Makes every request and every reply take longer by `delay`.
+    pub(crate) fn slow_down(&self, delay: Duration) {
+        self.state().extra_delay = delay;
     }
 
     pub(crate) fn heal(&self) {
@@ -130,7 +137,8 @@ impl Network {
     /// Waits for the network delay. Returns `None` if the message is dropped.
     async fn transmit(&self, from: NodeUuid, to: NodeUuid) -> Option<()> {
         let delay = Duration::from_micros(self.state().rng.random_range(200..3_000));
-        tokio::time::sleep(delay).await;
+        let extra_delay = self.state().extra_delay;
+        tokio::time::sleep(delay + extra_delay).await;
         (!self.state().cut.contains(&(from, to))).then_some(())
     }
 
