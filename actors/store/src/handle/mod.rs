@@ -29,6 +29,7 @@ use crate::history::History;
 use crate::leadership::{Leadership, StoreStopReason};
 use crate::raft::context::NodeContext;
 use crate::raft::divergence::Checkpoints;
+use crate::raft::election_backoff::ElectionBackoff;
 use crate::raft::generation;
 use crate::raft::inbound::{self, IncomingSnapshot};
 use crate::raft::log_store::LogShared;
@@ -60,6 +61,7 @@ struct Inner {
     context: Arc<NodeContext>,
     stopper: Arc<Stopper>,
     transport: Arc<dyn RaftTransport>,
+    backoff: Arc<Mutex<ElectionBackoff>>,
     incoming: IncomingSnapshot,
     checkpoints: Arc<Checkpoints>,
     history: Arc<History>,
@@ -96,6 +98,7 @@ impl Store {
             context: node.context,
             stopper: node.stopper,
             transport: node.transport,
+            backoff: node.backoff,
             incoming: IncomingSnapshot::default(),
             checkpoints: node.checkpoints,
             history: node.history,
@@ -179,6 +182,7 @@ impl Store {
                 history: &inner.history,
                 context: &inner.context,
                 stopper: &inner.stopper,
+                backoff: &inner.backoff,
             };
             inner.context.clone().enter(inbound::handle(&receiver, request.call)).await
         };

@@ -11,10 +11,12 @@ use openraft::raft::{
     VoteResponse,
 };
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use super::context::NodeContext;
 use super::convert;
 use super::divergence::Checkpoints;
+use super::election_backoff::ElectionBackoff;
 use super::request_error::{RequestError, SnapshotTooLarge};
 use super::state_machine::snapshot_meta;
 use super::stopper::{HaltReason, Stopper};
@@ -48,6 +50,7 @@ pub(crate) struct Receiver<'a> {
     pub(crate) history: &'a Arc<History>,
     pub(crate) context: &'a NodeContext,
     pub(crate) stopper: &'a Stopper,
+    pub(crate) backoff: &'a Mutex<ElectionBackoff>,
 }
 
 /// Handles a request. Boxed for the reason that [`start`](super::node::start) gives.
@@ -72,6 +75,7 @@ async fn dispatch(receiver: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer,
     }
     match call {
         RaftCall::Vote(call) => {
+            receiver.backoff.lock().record_election(call.vote.term, Instant::now());
             let response = raft.vote(vote_request(&call)).await?;
             Ok(RaftAnswer::Vote(vote_answer(&response)))
         }
@@ -125,6 +129,7 @@ async fn handle_append(
     if call.entries.len() as u64 > APPEND_ENTRIES_MAX {
         return Err(RequestError::TooManyEntries { n_entries: call.entries.len() });
     }
+    receiver.backoff.lock().record_append(call.vote.term, Instant::now());
     let sent_ids: Vec<_> =
         call.prev.into_iter().chain(call.entries.iter().map(|record| record.id)).collect();
     if let Err(halt) = receiver.stopper.log.check_committed_match(call.vote, &sent_ids) {

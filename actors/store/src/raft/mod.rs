@@ -7,6 +7,7 @@ mod commit_notices;
 pub(crate) mod context;
 pub(crate) mod convert;
 pub(crate) mod divergence;
+pub(crate) mod election_backoff;
 pub(crate) mod generation;
 mod heartbeats;
 pub(crate) mod inbound;

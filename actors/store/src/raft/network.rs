@@ -21,10 +21,13 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::commit_notices;
 use super::convert;
 use super::state_machine::PublishedState;
+use super::election_backoff::ElectionBackoff;
 use super::types::{Config, Snapshot, Vote};
 use crate::config::{
     APPEND_TIMEOUT, DELIVERY_TIMEOUT, HEARTBEAT_REPLY_TIMEOUT, RaftTransport, SNAPSHOT_CHUNK_BYTES,
@@ -44,6 +47,7 @@ pub(crate) struct Network {
     pub(crate) node_id: NodeUuid,
     pub(crate) transport: Arc<dyn RaftTransport>,
     pub(crate) published: Arc<PublishedState>,
+    pub(crate) backoff: Arc<Mutex<ElectionBackoff>>,
 }
 
 impl RaftNetworkFactory<Config> for Network {
@@ -55,6 +59,7 @@ impl RaftNetworkFactory<Config> for Network {
             target,
             transport: self.transport.clone(),
             published: self.published.clone(),
+            backoff: self.backoff.clone(),
         }
     }
 }
@@ -65,6 +70,7 @@ pub(crate) struct Peer {
     target: NodeUuid,
     transport: Arc<dyn RaftTransport>,
     published: Arc<PublishedState>,
+    backoff: Arc<Mutex<ElectionBackoff>>,
 }
 
 impl Peer {
@@ -232,6 +238,7 @@ impl RaftNetworkV2<Config> for Peer {
         request: AppendEntriesRequest<Config>,
         option: RPCOption,
     ) -> Result<AppendResult<Config>, RpcError> {
+        self.backoff.lock().record_leadership();
         let call = RaftCall::Append(AppendCall {
             vote: convert::vote_repr(&request.vote),
             prev: request.prev_log_id.as_ref().map(convert::log_id_repr),
@@ -276,6 +283,8 @@ impl RaftNetworkV2<Config> for Peer {
         request: VoteRequest<Config>,
         option: RPCOption,
     ) -> Result<VoteResponse<Config>, RpcError> {
+        let term = convert::vote_repr(&request.vote).term;
+        self.backoff.lock().record_election(term, Instant::now());
         self.request_vote(request, &option, RaftCall::Vote).await
     }
 
@@ -284,6 +293,11 @@ impl RaftNetworkV2<Config> for Peer {
         request: VoteRequest<Config>,
         option: RPCOption,
     ) -> Result<VoteResponse<Config>, RpcError> {
+        let may_campaign = self.backoff.lock().may_campaign(Instant::now());
+        if !may_campaign {
+            let reason = "not asked yet, because the cluster has been slow";
+            return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
+        }
         self.request_vote(request, &option, RaftCall::PreVote).await
     }
 

@@ -9,10 +9,12 @@ use futures_util::future::BoxFuture;
 use gantry_model::ids::Revision;
 use openraft::SnapshotPolicy;
 use openraft::errors::Fatal;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::context::NodeContext;
 use super::divergence::{Checkpoint, Checkpoints, DivergenceDetector};
+use super::election_backoff::ElectionBackoff;
 use super::generation::{GenerationTransport, stop_when_outdated};
 use super::heartbeats;
 use super::log_store::{LogShared, LogStore};
@@ -56,6 +58,7 @@ pub(crate) struct Node {
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
     /// The transport to the other members, with recovery generation checks.
     pub(crate) transport: Arc<dyn RaftTransport>,
+    pub(crate) backoff: Arc<Mutex<ElectionBackoff>>,
     pub(crate) threads: Vec<RuntimeThread>,
 }
 
@@ -216,9 +219,11 @@ async fn start_on_current_runtime(
     let (orders, queue) = writer::new_queue();
     let (writer_ended, threads) = start_writer(config.raft_thread, &context, log.clone(), queue)?;
     let store = LogStore::new(log.clone(), orders);
+    let backoff = Arc::new(Mutex::new(ElectionBackoff::default()));
     let network = Network {
         node_id: config.node,
         transport: config.transport.clone(),
+        backoff: backoff.clone(),
         published: published.clone(),
     };
     let raft = Raft::new(config.node, Arc::new(raft_config), network, store, machine)
@@ -252,6 +257,7 @@ async fn start_on_current_runtime(
         writer_ended,
         leadership,
         transport: config.transport.clone(),
+        backoff,
         threads,
     };
     spawn_peer_tasks(&config, &node, checkpoint_queue);
