@@ -13,7 +13,7 @@ use gantry_model::messages::{
 };
 use gantry_model::names::NodeName;
 use gantry_runtime::{Context, Handler, Reply, Sender};
-use gantry_wire::Role;
+use gantry_wire::{BootId, NodeId, Role};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::ClusterActor;
@@ -157,6 +157,13 @@ impl ClusterActor {
         is_sender && self.is_member(node)
     }
 
+    fn is_connected_to_boot(&self, node: NodeId, boot: BootId) -> bool {
+        let link = self.context.system.link().filter(|link| link.is_connected(node));
+        link.is_some_and(|link| {
+            link.peers().iter().any(|peer| peer.node == node && peer.boot == boot)
+        })
+    }
+
     /// Tracks node connections. The reports of a disconnected node are stale.
     pub(super) fn watch_nodes(&self, ctx: &mut Context<Self>) {
         let mut events = ctx.system().watch_nodes();
@@ -179,7 +186,8 @@ impl ClusterActor {
                                     .observed
                                     .node(node.into())
                                     .is_some_and(|known| known.boot == boot);
-                                if is_same_boot {
+                                // A report on the next connection can overtake this event.
+                                if is_same_boot && !cluster.is_connected_to_boot(node, boot) {
                                     cluster.observed_mut().mark_disconnected(node.into());
                                     cluster.context.down_nodes.forget_report(node);
                                 }
