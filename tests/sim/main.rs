@@ -50,6 +50,11 @@ struct Args {
     /// violation
     #[arg(long, conflicts_with_all = ["seed", "without"])]
     prove: bool,
+    /// Inject no random faults; print the traffic per node of clusters with these numbers of nodes,
+    /// such as 10,100,1000
+    #[arg(long, value_name = "NODES", value_delimiter = ',', value_parser = parse_n_nodes)]
+    #[arg(conflicts_with_all = ["seed", "seeds", "without", "prove"])]
+    scale: Vec<usize>,
     /// Number of simulations to run in parallel (default: the number of CPUs)
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
@@ -58,6 +63,11 @@ struct Args {
 fn parse_guard(text: &str) -> Result<Guard, String> {
     let known = Guard::ALL.into_iter().find(|guard| guard.name() == text);
     known.ok_or_else(|| format!("one of {}", Guard::ALL.map(Guard::name).join(", ")))
+}
+
+fn parse_n_nodes(text: &str) -> Result<usize, String> {
+    let n_nodes = text.parse().ok().filter(|n_nodes| *n_nodes >= sim::SCALE_NODES_MIN);
+    n_nodes.ok_or_else(|| format!("a number of at least {}", sim::SCALE_NODES_MIN))
 }
 
 /// Seconds of virtual time since the simulation began.
@@ -81,8 +91,31 @@ fn main() -> ExitCode {
             .with_writer(io::stderr)
             .init();
     }
-    let passed = if args.prove { prove(&args) } else { explore(&args) };
+    let passed = if !args.scale.is_empty() {
+        print_scale(&args.scale).map(|()| true)
+    } else if args.prove {
+        prove(&args)
+    } else {
+        explore(&args)
+    };
     if passed.unwrap_or(false) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints a Markdown table of the traffic per node, for clusters of these sizes.
+fn print_scale(sizes: &[usize]) -> io::Result<()> {
+    let mut out = io::stdout();
+    writeln!(out, "| nodes | phase | per node | messages | bytes | handshakes |")?;
+    writeln!(out, "| --- | --- | --- | --- | --- | --- |")?;
+    for n_nodes in sizes {
+        for sim::PhaseCost { phase, regular, voters } in sim::measure_scale(*n_nodes) {
+            for (side, traffic) in [("on the node", regular), ("on the voters", voters)] {
+                let sim::TrafficPerNode { messages, bytes, handshakes } = traffic;
+                let cells = format!("{messages:.1} | {bytes:.0} | {handshakes:.1}");
+                writeln!(out, "| {n_nodes} | {phase:?} | {side} | {cells} |")?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Runs many seeds in parallel.

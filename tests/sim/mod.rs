@@ -18,6 +18,7 @@ mod panics;
 mod regressions;
 mod report;
 mod run;
+mod scale;
 mod workload;
 
 pub use faults::FaultKind;
@@ -25,3 +26,4 @@ pub use guard_scenarios::{GUARD_SCENARIOS, GuardScenario};
 pub use regressions::{GUARD_SEEDS, REGRESSIONS};
 pub use report::{Outcome, Totals};
 pub use run::run;
+pub use scale::{Phase, PhaseCost, SCALE_NODES_MIN, TrafficPerNode, measure_scale};

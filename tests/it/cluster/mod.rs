@@ -40,6 +40,7 @@ mod readers;
 mod reports;
 mod role_changes;
 mod roles;
+mod scale;
 mod scenario;
 mod service_actors;
 mod shutdown_timeout;

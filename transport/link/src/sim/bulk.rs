@@ -216,6 +216,8 @@ pub(super) async fn open(
     let (back_sink, source) = mpsc::channel(SIM_BULK_CHUNKS_MAX);
     let (sink, back_source) = mpsc::channel(SIM_BULK_CHUNKS_MAX);
     let admitted = network.with_state(|state, _| {
+        state.trace.count_handshake(here.node);
+        state.trace.count_handshake(to);
         let from = state.processes.get(&here.node)?.as_peer();
         let process = state.processes.get(&to)?;
         // The process itself holds one reference.

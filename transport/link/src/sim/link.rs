@@ -155,6 +155,10 @@ impl Link for SimLink {
         self.with_state_if_alive(|state, _| state.peers(node)).unwrap_or_default()
     }
 
+    fn is_connected(&self, to: NodeId) -> bool {
+        self.with_state_if_alive(|state, _| state.is_up(self.node, to)).unwrap_or_default()
+    }
+
     fn traffic(&self) -> Vec<PeerTraffic> {
         // The simulation keeps no traffic counters.
         self.peers().into_iter().map(|peer| PeerTraffic { peer, counts: None }).collect()

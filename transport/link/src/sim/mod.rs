@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 pub use rng::SimRng;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
-pub use trace::{TRACE_EVENTS_MAX, TraceEvent, TraceKind};
+pub use trace::{SimTraffic, TRACE_EVENTS_MAX, TraceEvent, TraceKind};
 
 use self::process::Process;
 use self::state::{NetworkState, ProcessCall, ReplyRoute};
@@ -173,6 +173,12 @@ impl SimNetwork {
     #[must_use]
     pub fn trace_digest(&self) -> [u8; 32] {
         self.with_state(|state, _| state.trace.digest())
+    }
+
+    /// What a node has sent and received so far.
+    #[must_use]
+    pub fn traffic_of(&self, node: NodeId) -> SimTraffic {
+        self.with_state(|state, _| state.trace.traffic_of(node))
     }
 
     /// Removes a process that has finished its graceful shutdown.

@@ -1,5 +1,6 @@
 //! A trace of the simulated network's events, for comparing two runs with the same seed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gantry_wire::NodeId;
@@ -59,11 +60,23 @@ pub struct TraceEvent {
     pub bytes: usize,
 }
 
+/// What one node has sent and received together, in all of its boots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SimTraffic {
+    /// Delivered tells, asks and replies.
+    pub n_messages: u64,
+    /// The size of their bodies.
+    pub n_bytes: u64,
+    /// Established connections, including those of bulk transfers.
+    pub n_handshakes: u64,
+}
+
 /// The events so far, and a digest of all of them.
 #[derive(Default)]
 pub(super) struct Trace {
     events: Vec<TraceEvent>,
     digest: Sha256,
+    traffic: BTreeMap<NodeId, SimTraffic>,
 }
 
 impl Trace {
@@ -76,9 +89,26 @@ impl Trace {
         self.digest.update(event.message.as_bytes());
         // Hash the length too, so that "ab" + "c" and "a" + "bc" give different digests.
         self.digest.update(event.message.len().to_be_bytes());
+        if matches!(event.kind, TraceKind::Tell | TraceKind::Ask | TraceKind::Reply) {
+            for node in [event.from, event.to] {
+                let traffic = self.traffic.entry(node).or_default();
+                traffic.n_messages += 1;
+                traffic.n_bytes += event.bytes as u64;
+            }
+        } else if event.kind == TraceKind::Up {
+            self.count_handshake(event.to);
+        }
         if self.events.len() < TRACE_EVENTS_MAX {
             self.events.push(event);
         }
+    }
+
+    pub(super) fn count_handshake(&mut self, node: NodeId) {
+        self.traffic.entry(node).or_default().n_handshakes += 1;
+    }
+
+    pub(super) fn traffic_of(&self, node: NodeId) -> SimTraffic {
+        self.traffic.get(&node).copied().unwrap_or_default()
     }
 
     pub(super) fn events(&self) -> Vec<TraceEvent> {
