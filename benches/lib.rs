@@ -31,6 +31,7 @@ mod locks_1000;
 mod placement;
 mod quinn_peer;
 mod remote_ask;
+mod scale;
 mod snapshot;
 mod start_stop;
 mod steady;
@@ -60,6 +61,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "snapshot", run: snapshot::run },
     Benchmark { name: "steady", run: steady::run },
     Benchmark { name: "large", run: large::run },
+    Benchmark { name: "scale", run: scale::run },
     Benchmark { name: "disk_copy", run: disk_copy::run },
     Benchmark { name: "clone", run: clone::run },
     Benchmark { name: "firewall", run: firewall::run },

@@ -52,19 +52,20 @@ impl VoterCluster {
 
     async fn start_daemons(binary: PathBuf, n: usize) -> anyhow::Result<Self> {
         let mut cluster = Self { members: Vec::new(), binary, dir: create_bench_dir()? };
-        for number in 0..n {
-            let name = format!("node{number}.bench");
-            let state = cluster.dir.path().join(&name);
-            cluster.members.push(Member {
-                name,
-                state,
-                address: find_free_address()?,
-                daemon: None,
-            });
-            cluster.init_member(number)?;
-            cluster.restart(number).await?;
+        for _ in 0..n {
+            cluster.add_member().await?;
         }
         Ok(cluster)
+    }
+
+    /// Adds a member and starts it. It is a regular node if the candidate pool is full.
+    pub(crate) async fn add_member(&mut self) -> anyhow::Result<()> {
+        let number = self.members.len();
+        let name = format!("node{number}.bench");
+        let state = self.dir.path().join(&name);
+        self.members.push(Member { name, state, address: find_free_address()?, daemon: None });
+        self.init_member(number)?;
+        self.restart(number).await
     }
 
     /// Returns the directory that holds the state of all members.
@@ -94,7 +95,8 @@ impl VoterCluster {
         let state = &self.members[number].state;
         let output = command(&self.binary).args(args).arg("--state-dir").arg(state).output()?;
         if !output.status.success() {
-            bail!("gantry {args:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            bail!("gantry {args:?} failed: {stdout}{}", String::from_utf8_lossy(&output.stderr));
         }
         Ok(String::from_utf8(output.stdout)?)
     }
@@ -120,7 +122,19 @@ impl VoterCluster {
 
     /// Starts the daemon of a member and waits until it answers.
     pub(crate) async fn restart(&mut self, number: usize) -> anyhow::Result<()> {
-        let log = self.dir.path().join(format!("{number}.log"));
+        self.spawn_daemon(number)?;
+        self.wait_until_started(number).await?;
+        self.connect_to(number).await.map(drop)
+    }
+
+    /// The file to which all daemons of a member write their log.
+    pub(crate) fn log_path(&self, number: usize) -> PathBuf {
+        self.dir.path().join(format!("{number}.log"))
+    }
+
+    /// Starts the daemon of a member without waiting for it.
+    pub(crate) fn spawn_daemon(&mut self, number: usize) -> anyhow::Result<()> {
+        let log = self.log_path(number);
         let member = &mut self.members[number];
         // A killed daemon leaves its endpoint file behind.
         let endpoint = member.state.join(gantry_client::ENDPOINT_FILE);
@@ -137,14 +151,20 @@ impl VoterCluster {
             .spawn()
             .context("start gantry daemon")?;
         member.daemon = Some(daemon);
+        Ok(())
+    }
+
+    /// Waits until the daemon of a member serves requests.
+    pub(crate) async fn wait_until_started(&self, number: usize) -> anyhow::Result<()> {
+        let endpoint = self.members[number].state.join(gantry_client::ENDPOINT_FILE);
         let deadline = Instant::now() + START_TIMEOUT;
         while !endpoint.exists() {
             if Instant::now() > deadline {
-                bail!("the daemon did not start: {}", read(&log)?);
+                bail!("the daemon did not start: {}", read(&self.log_path(number))?);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.connect_to(number).await.map(drop)
+        Ok(())
     }
 
     /// Connects to a member with the operator's certificate.
