@@ -12,5 +12,6 @@ mod readme;
 mod recordings;
 mod replicas;
 mod shared;
+mod slow_network;
 mod smoke;
 mod thin;
