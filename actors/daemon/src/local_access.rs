@@ -90,7 +90,7 @@ pub(crate) async fn listen(
     system: &System,
 ) -> Result<Option<LocalListener>, DaemonError> {
     let platform = system.platform().clone();
-    let Some(runtime) = platform.network_runtime() else { return Ok(None) };
+    let Some(runtime) = platform.control_runtime() else { return Ok(None) };
     let gate = GroupGate {
         own_uid: accounts::own_uid(),
         groups,

@@ -88,7 +88,7 @@ impl Handler<RaftRequest> for RaftActor {
 /// Spawns the actor that receives Raft requests.
 pub(crate) fn spawn_receiver(system: &System, store: &Store) -> Result<(), DaemonError> {
     let store = store.clone();
-    let options = SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
+    let options = SpawnOptions { thread: Thread::Network, ..SpawnOptions::default() };
     system
         .spawn(raft_path(), options, move || RaftActor { store: store.clone() })
         .map(drop)

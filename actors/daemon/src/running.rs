@@ -179,8 +179,10 @@ impl RunningNode {
         let file = state_dir.archive_outdated_log(file)?;
         check_log_and_journal(&state_dir, &file)?;
         let crash_at = crash_at.as_deref().map(parse_crash_point).transpose()?;
-        let platform = Platform::real(RealConfig::default())
-            .map_err(DaemonError::context("start the threads"))?;
+        // No job or report may delay Raft's heartbeats.
+        let threads = RealConfig { has_network_thread: true, ..RealConfig::default() };
+        let platform =
+            Platform::real(threads).map_err(DaemonError::context("start the threads"))?;
         let boot = BootId(platform.random_uuid());
         let (leave, left) = watch::channel(false);
         let (restart, restart_requested) = watch::channel(false);

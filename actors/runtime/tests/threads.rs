@@ -34,6 +34,30 @@ fn thread_of(probe: &ProbeRef) -> std::thread::ThreadId {
 }
 
 #[test]
+fn the_network_thread_works_while_the_control_thread_is_blocked() {
+    let config = RealConfig { has_network_thread: true, ..RealConfig::default() };
+    let system = system_on(Platform::real(config).expect("threads"), 1);
+    let (control, _) = probe(&system, "/probe/c", options_for_thread(Thread::Control));
+    let (network, _) = probe(&system, "/probe/n", options_for_thread(Thread::Network));
+    let control_thread = thread_of(&control);
+    let (release, released) = mpsc::channel::<()>();
+    control
+        .act(move |_, _| {
+            let _released = released.recv_timeout(TIMEOUT);
+        })
+        .expect("not full");
+    let (thread_tx, thread_rx) = mpsc::channel();
+    let link_runtime = system.platform().network_runtime().expect("a real platform");
+    drop(link_runtime.spawn(async move {
+        thread_tx.send(std::thread::current().id()).expect("the test waits");
+    }));
+    let link_thread = thread_rx.recv_timeout(TIMEOUT).expect("the task runs");
+    assert_ne!(link_thread, control_thread);
+    assert_eq!(thread_of(&network), link_thread);
+    release.send(()).expect("it still blocks");
+}
+
+#[test]
 fn actors_run_on_the_threads_that_they_were_given() {
     let system = real_system(2);
     let probe = |at: &str, thread| probe(&system, at, options_for_thread(thread)).0;

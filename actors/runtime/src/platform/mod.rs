@@ -78,6 +78,8 @@ pub struct Platform {
 struct Inner {
     control: Executor,
     workers: Vec<Executor>,
+    /// `None` if the network shares the control thread.
+    network: Option<Executor>,
     clock: Clock,
     random: Random,
     pools: Pools,
@@ -143,8 +145,15 @@ impl Platform {
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
-    /// Returns the tokio runtime of the control thread, which is also the network thread. A link
-    /// that runs on it reaches control actors without a thread hop. `None` if simulated.
+    /// Returns the tokio runtime of the control thread. A listener that runs on it reaches control
+    /// actors without a thread hop. `None` if simulated.
+    #[must_use]
+    pub fn control_runtime(&self) -> Option<tokio::runtime::Handle> {
+        self.inner.threads.as_ref().map(|threads| threads.control_runtime().clone())
+    }
+
+    /// Returns the tokio runtime for the link, which is that of the control thread unless
+    /// [`RealConfig::has_network_thread`] is set. `None` if simulated.
     #[must_use]
     pub fn network_runtime(&self) -> Option<tokio::runtime::Handle> {
         self.inner.threads.as_ref().map(|threads| threads.network_runtime().clone())
@@ -213,6 +222,10 @@ impl Platform {
 
     pub(crate) fn control(&self) -> &Executor {
         &self.inner.control
+    }
+
+    pub(crate) fn network(&self) -> &Executor {
+        self.inner.network.as_ref().unwrap_or(&self.inner.control)
     }
 
     pub(crate) fn worker(&self, n: usize) -> &Executor {

@@ -25,11 +25,14 @@ pub struct RealConfig {
     pub control: String,
     /// Number of worker threads. With 0, all actors run on the control thread.
     pub workers: usize,
+    /// Whether the network gets a thread of its own. A busy control actor then cannot delay it,
+    /// but messages between them need a thread hop.
+    pub has_network_thread: bool,
 }
 
 impl Default for RealConfig {
     fn default() -> Self {
-        Self { control: "gantry-control".into(), workers: 1 }
+        Self { control: "gantry-control".into(), workers: 1, has_network_thread: false }
     }
 }
 
@@ -66,15 +69,21 @@ pub enum PlatformError {
 pub(super) struct RealThreads {
     system: actix_rt::System,
     control: Option<JoinHandle<()>>,
-    network: tokio::runtime::Handle,
+    control_runtime: tokio::runtime::Handle,
+    network_runtime: Option<tokio::runtime::Handle>,
     /// The watchdog thread exits when this is dropped.
     _watchdog: mpsc::Sender<()>,
 }
 
 impl RealThreads {
     /// Returns the tokio runtime of the control thread.
+    pub(super) fn control_runtime(&self) -> &tokio::runtime::Handle {
+        &self.control_runtime
+    }
+
+    /// Returns the tokio runtime of the network thread, or else that of the control thread.
     pub(super) fn network_runtime(&self) -> &tokio::runtime::Handle {
-        &self.network
+        self.network_runtime.as_ref().unwrap_or(&self.control_runtime)
     }
 
     pub(super) fn stop(&self) {
@@ -92,9 +101,24 @@ impl Drop for RealThreads {
 
 struct ThreadHandles {
     system: actix_rt::System,
-    network: tokio::runtime::Handle,
+    control_runtime: tokio::runtime::Handle,
     control: actix_rt::ArbiterHandle,
     workers: Vec<actix_rt::ArbiterHandle>,
+    network: Option<NetworkThread>,
+}
+
+struct NetworkThread {
+    arbiter: actix_rt::ArbiterHandle,
+    runtime: tokio::runtime::Handle,
+}
+
+impl NetworkThread {
+    fn start() -> std::io::Result<Self> {
+        let event_loop = build_event_loop()?;
+        let runtime = event_loop.handle().clone();
+        let arbiter = actix_rt::Arbiter::try_with_tokio_rt(move || Ok(event_loop))?.handle();
+        Ok(Self { arbiter, runtime })
+    }
 }
 
 impl Platform {
@@ -104,7 +128,7 @@ impl Platform {
     /// [`PlatformError::Thread`] or [`PlatformError::EventLoop`] if a thread or its runtime cannot
     /// be created, and [`PlatformError::TooManyWorkers`] if there are more than 256 workers.
     pub fn real(config: RealConfig) -> Result<Self, PlatformError> {
-        let RealConfig { control: name, workers } = config;
+        let RealConfig { control: name, workers, has_network_thread } = config;
         if workers > WORKERS_MAX {
             return Err(PlatformError::TooManyWorkers { workers });
         }
@@ -113,10 +137,10 @@ impl Platform {
         let control = thread
             .spawn({
                 let name = name.clone();
-                move || run_control_thread(&name, workers, &started_tx)
+                move || run_control_thread(&name, workers, has_network_thread, &started_tx)
             })
             .map_err(|source| PlatformError::Thread { name: name.clone(), source })?;
-        let ThreadHandles { system, network, control: control_arbiter, workers } =
+        let ThreadHandles { system, control_runtime, control: control_arbiter, workers, network } =
             started_rx.recv().unwrap_or_else(|_| {
                 let source = std::io::Error::other("the thread ended while it started");
                 Err(PlatformError::EventLoop { name, source })
@@ -124,18 +148,26 @@ impl Platform {
         let executor = |arbiter| Executor::new(ExecutorKind::Arbiter(arbiter));
         let control_executor = executor(control_arbiter);
         let workers: Vec<Executor> = workers.into_iter().map(executor).collect();
-        let executors = std::iter::once(&control_executor).chain(&workers);
+        let network_runtime = network.as_ref().map(|thread| thread.runtime.clone());
+        let network = network.map(|thread| executor(thread.arbiter));
+        let executors = std::iter::once(&control_executor).chain(&workers).chain(&network);
         let heartbeats = executors.map(|executor| executor.heartbeat().clone()).collect();
         let pools = Pools::real()?;
         let listeners = Arc::new(Listeners::default());
         let watchdog =
             Watchdog { heartbeats, blocking: pools.watchdog(), listeners: listeners.clone() };
         let watchdog_guard = watchdog.start()?;
-        let threads =
-            RealThreads { system, control: Some(control), network, _watchdog: watchdog_guard };
+        let threads = RealThreads {
+            system,
+            control: Some(control),
+            control_runtime,
+            network_runtime,
+            _watchdog: watchdog_guard,
+        };
         let inner = Inner {
             control: control_executor,
             workers,
+            network,
             clock: Clock::real(),
             random: Random::Real,
             pools,
@@ -158,6 +190,7 @@ fn build_event_loop() -> std::io::Result<tokio::runtime::Runtime> {
 fn run_control_thread(
     name: &str,
     n_workers: usize,
+    has_network_thread: bool,
     started_tx: &mpsc::Sender<Result<ThreadHandles, PlatformError>>,
 ) {
     let runtime = match build_event_loop() {
@@ -167,7 +200,7 @@ fn run_control_thread(
             return drop(started_tx.send(Err(error)));
         }
     };
-    let network = runtime.handle().clone();
+    let control_runtime = runtime.handle().clone();
     let runner = actix_rt::System::with_tokio_rt(|| runtime);
     let system = actix_rt::System::current();
     let workers: std::io::Result<Vec<_>> = (0..n_workers)
@@ -175,14 +208,15 @@ fn run_control_thread(
             actix_rt::Arbiter::try_with_tokio_rt(build_event_loop).map(|arbiter| arbiter.handle())
         })
         .collect();
-    let started = workers
-        .map(|workers| ThreadHandles {
-            control: system.arbiter().clone(),
-            system,
-            network,
-            workers,
-        })
-        .map_err(|source| PlatformError::Thread { name: "worker".into(), source });
+    let network = has_network_thread.then(NetworkThread::start).transpose();
+    let control = system.arbiter().clone();
+    let started = match (workers, network) {
+        (Ok(workers), Ok(network)) => {
+            Ok(ThreadHandles { system, control_runtime, control, workers, network })
+        }
+        (Err(source), _) => Err(PlatformError::Thread { name: "worker".into(), source }),
+        (_, Err(source)) => Err(PlatformError::Thread { name: "network".into(), source }),
+    };
     let failed = started.is_err();
     if started_tx.send(started).is_err() || failed {
         return;

@@ -107,6 +107,7 @@ impl Platform {
         let inner = Inner {
             control: Executor::new(ExecutorKind::Simulated(jobs)),
             workers: Vec::new(),
+            network: None,
             clock: Clock::simulated(),
             random: Random::seeded(seed),
             pools: Pools::simulated(),

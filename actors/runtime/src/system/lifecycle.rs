@@ -280,6 +280,7 @@ impl System {
         let platform = &self.inner.platform;
         match thread {
             Thread::Control => platform.control(),
+            Thread::Network => platform.network(),
             Thread::Worker(n) => platform.worker(n),
             Thread::Any => platform.worker(self.inner.next_worker.fetch_add(1, Ordering::Relaxed)),
         }

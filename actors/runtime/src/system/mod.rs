@@ -47,6 +47,9 @@ pub struct SystemConfig {
 pub enum Thread {
     /// The control thread, for actors that answer network requests and never take long.
     Control,
+    /// The thread of the link, for actors that must answer peers even while the control thread is
+    /// busy. It is the control thread unless [`crate::RealConfig::has_network_thread`] is set.
+    Network,
     /// The worker with this index, modulo the number of workers. Actors that exchange many messages
     /// should share a worker, because a thread hop costs more than a message.
     Worker(usize),

@@ -106,8 +106,8 @@ pub struct QuicConfig {
     pub control_kinds: Vec<String>,
     /// The handler for incoming messages.
     pub inbound: Arc<dyn Inbound>,
-    /// A single-threaded runtime that is never blocked. Prefer the runtime of the control actors,
-    /// so that their messages need no thread switch. With `None`, the link starts its own thread.
+    /// A single-threaded runtime that is never blocked. Messages for actors on the same runtime
+    /// need no thread switch. With `None`, the link starts its own thread.
     pub runtime: Option<Handle>,
     /// Limits on concurrent handshakes and clients.
     pub limits: PeerLimits,
