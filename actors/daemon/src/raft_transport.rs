@@ -58,6 +58,13 @@ impl Actor for RaftActor {
     fn protocol() -> Protocol<Self> {
         Protocol::new().on::<RaftRequest>()
     }
+
+    /// Gives the network thread of a Raft member precedence over other programs.
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        if !ctx.system().platform().is_simulated() {
+            gantry_runtime::raise_thread_priority();
+        }
+    }
 }
 
 impl Handler<RaftRequest> for RaftActor {

@@ -51,7 +51,7 @@ pub use flight::{FLIGHT_RECORDS, Failure, FlightRecord, SLOWEST_KEPT, Stall};
 pub use mailbox::{MAILBOX_BYTES, MAILBOX_MESSAGES, MailboxLimits};
 pub use platform::{
     BlockingClass, BlockingError, Clock, Platform, PlatformError, RealConfig, STUCK_AFTER, SimNode,
-    TaskHandle, simulate,
+    TaskHandle, raise_thread_priority, simulate,
 };
 pub use protocol::Protocol;
 pub use quick::{QuickError, QuickNode};

@@ -7,6 +7,7 @@
 mod blocking;
 mod clock;
 mod coarse_clock;
+mod priority;
 mod random;
 mod real;
 mod sim;
@@ -21,6 +22,7 @@ pub use blocking::{BlockingClass, BlockingError};
 pub use clock::Clock;
 pub(crate) use coarse_clock::{CoarseClock, Tick, tick_length};
 use futures_util::future::{AbortHandle, abortable};
+pub use priority::raise_thread_priority;
 use random::Random;
 use real::RealThreads;
 pub use real::{PlatformError, RealConfig};

@@ -108,6 +108,8 @@ async fn start_on_thread(
     let (started, starting) = oneshot::channel();
     let thread_config = config.clone();
     let thread = spawn_runtime(RAFT_THREAD, move |stopped| {
+        // The log's writer is started from here, and inherits the priority.
+        gantry_runtime::raise_thread_priority();
         context.clone().enter(async move {
             let result = start_on_current_runtime(thread_config, context).await;
             if started.send(result).is_ok() {
