@@ -7,14 +7,19 @@
 //!
 //! The master, not this module, decides whether the guest may run here.
 
+use futures_util::StreamExt as _;
 use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationChannel};
-use gantry_link::{BulkError, BulkStream};
+use gantry_link::{BulkError, BulkReader, BulkStream};
 use gantry_runtime::BulkKind;
 use gantry_wire::{Access, ErrorChain};
 use tokio::io::AsyncWriteExt;
 
 use crate::actors::hypervisor::{HypervisorHandle, IncomingGuest};
 use crate::transfer::tunnel::{log_failure, require_post_copy, run_tunnel};
+
+/// How many chunks of a stream are passed to the hypervisor in one write. A chunk is often a single
+/// packet, so a lower value costs more system calls; a higher one needs a larger buffer.
+const BATCH_CHUNKS_MAX: usize = 128;
 
 /// The bulk stream for the memory of a migrating guest.
 pub(crate) struct GuestMemory;
@@ -71,7 +76,7 @@ async fn receive_memory(
     mut stream: BulkStream,
 ) {
     let instance = guest.instance;
-    let received = forward_to_hypervisor(endpoint, &mut stream).await;
+    let received = forward_to_hypervisor(endpoint, stream.reader).await;
     let Err(error) = received else {
         return tracing::info!(%instance, "the memory of a guest has arrived");
     };
@@ -100,13 +105,24 @@ pub(crate) fn receive_pages(handle: &HypervisorHandle, guest: IncomingGuest, str
     });
 }
 
+/// Writes everything that has arrived at once, but never waits for more.
 async fn forward_to_hypervisor(
     endpoint: &Endpoint,
-    stream: &mut BulkStream,
+    reader: BulkReader,
 ) -> Result<(), ReceiveError> {
     let mut socket = endpoint.open().await?;
-    while let Some(bytes) = stream.reader.read().await? {
-        socket.write_all(&bytes).await?;
+    let chunks = futures_util::stream::try_unfold(reader, |mut reader| async move {
+        let chunk = reader.read().await?;
+        Ok::<_, BulkError>(chunk.map(|bytes| (bytes, reader)))
+    });
+    let mut batches = std::pin::pin!(chunks.ready_chunks(BATCH_CHUNKS_MAX));
+    let mut buffer = Vec::new();
+    while let Some(batch) = batches.next().await {
+        buffer.clear();
+        for chunk in batch {
+            buffer.extend_from_slice(&chunk?);
+        }
+        socket.write_all(&buffer).await?;
     }
     Ok(socket.shutdown().await?)
 }
