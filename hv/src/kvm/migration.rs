@@ -55,6 +55,10 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The poll interval while QEMU changes its state, which takes milliseconds with the guest paused.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// How often QEMU is asked again without a delay when it has completed a migration but has not yet
+/// changed its run state. The guest is paused, and a timer takes longer than that change.
+const IMMEDIATE_POLLS_MAX: u32 = 20;
+
 /// How long QEMU may take to load the received state, normally milliseconds. A lower value fails
 /// migrations to a busy node; a higher value keeps the guest paused longer if memory is missing.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -281,6 +285,7 @@ impl KvmHypervisor {
         let instance = migration.instance;
         let mut last_progress = Progress::default();
         let mut progressed_at = Instant::now();
+        let mut n_immediate_polls = 0;
         loop {
             // An unresponsive QEMU counts as making no progress, so the same timeout applies.
             let polled = self.query_migration(instance).await?;
@@ -318,6 +323,7 @@ impl KvmHypervisor {
                 Some((info, changed)) if info.status != MigrationStatus::Completed => {
                     migration.timeout.wait(POLL_INTERVAL, changed.notified()).await;
                 }
+                Some(_) if n_immediate_polls < IMMEDIATE_POLLS_MAX => n_immediate_polls += 1,
                 _ => tokio::time::sleep(FAST_POLL_INTERVAL).await,
             }
         }
