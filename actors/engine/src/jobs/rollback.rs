@@ -33,7 +33,12 @@ impl JobMachine {
         };
         let cause = self.rollback_cause.as_ref();
         let is_undone = |step: &Step| cause.is_some_and(|cause| step.is_undone_after(cause));
-        let settles = |record: &StepRecord| record.step.settles && may_be_done(record);
+        let ends_rollback = |record: &StepRecord| {
+            record.step.undo_must_succeed && matches!(record.undone, Some(StepResult::Failed(_)))
+        };
+        let settles = |record: &StepRecord| {
+            (record.step.settles && may_be_done(record)) || ends_rollback(record)
+        };
         let n_settled = self.steps.iter().rposition(settles).map_or(0, |idx| idx + 1);
         self.steps
             .iter()
@@ -79,7 +84,8 @@ impl JobMachine {
         }
     }
 
-    /// Records the result of an undo action. A failure is logged, and the rollback continues.
+    /// Records the result of an undo action. A failure is logged, and the rollback continues
+    /// unless the step says that its undo must succeed.
     pub(super) fn on_undone(
         &mut self,
         seq: u32,

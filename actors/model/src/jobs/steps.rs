@@ -173,6 +173,10 @@ pub struct Step {
     /// Once this step has succeeded or its outcome is unknown, it and all earlier steps are final.
     /// A later failure rolls back only the steps after it.
     pub settles: bool,
+    /// If the undo action fails, the rollback ends, because undoing the earlier steps is only safe
+    /// after it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undo_must_succeed: bool,
     /// The socket on which the step waits. It is written to the job's log, where programs find it.
     pub waits_at: Option<String>,
 }
@@ -191,6 +195,7 @@ impl Step {
             log_message: None,
             keeps: None,
             settles: false,
+            undo_must_succeed: false,
             waits_at: None,
         }
     }
@@ -200,6 +205,13 @@ impl Step {
     pub fn undone_by(mut self, undo: impl Into<Option<StepAction>>) -> Self {
         self.undo = undo.into();
         self
+    }
+
+    /// Sets an undo action that must succeed before any earlier step is rolled back.
+    #[must_use]
+    pub fn undone_only_by(mut self, undo: StepAction) -> Self {
+        self.undo_must_succeed = true;
+        self.undone_by(undo)
     }
 
     /// Sets an action that rolls the step back only if the opcode is canceled.

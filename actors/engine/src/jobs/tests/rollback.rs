@@ -61,6 +61,24 @@ fn a_failed_undo_is_logged_and_the_rollback_continues() {
 }
 
 #[test]
+fn the_rollback_passes_an_undo_that_must_succeed_only_if_it_does() {
+    for fails in [false, true] {
+        let mut guarded = create(1);
+        guarded.undo_must_succeed = true;
+        let mut driver = Driver::with_steps([create(0), guarded, create(2)]);
+        driver.nodes.fail_step("1.0.2");
+        if fails {
+            driver.nodes.fail_step("1.0.1u");
+        }
+        driver.run();
+        driver.check_ended();
+        let mut expected = vec![(2, true), (1, !fails)];
+        expected.extend((!fails).then_some((0, true)));
+        assert_eq!(undo_results(&driver), expected);
+    }
+}
+
+#[test]
 fn a_rejected_config_undo_is_logged_and_the_rollback_continues() {
     let mut bad_undo = add(1);
     // The state machine rejects this undo action, because the instance does not exist.
