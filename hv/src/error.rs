@@ -134,6 +134,12 @@ pub enum HvError {
     /// Resuming failed, but the guest may have executed on this node before.
     #[error("instance {instance} may have run on this node, but its state is unknown")]
     MayHaveRun { instance: InstanceUuid, source: Box<HvError> },
+    /// An incoming guest cannot be discarded, because it may have executed.
+    #[error(
+        "instance {instance} may have run on this node; `gnt-instance migrate --cleanup` finds out \
+         where it runs"
+    )]
+    TakenOver { instance: InstanceUuid },
     /// QEMU neither confirmed nor refused the switch to post-copy.
     #[error("the guest may have switched to post-copy; run `gnt-instance migrate --cleanup`")]
     MayHaveSwitched { source: Box<HvError> },
@@ -311,7 +317,9 @@ impl HvError {
             | Self::NotResized { .. }
             | Self::NoConsole { .. } => FaultCode::WrongState,
             Self::StaleEpoch { .. } => FaultCode::StaleToken,
-            Self::MayHaveRun { .. } | Self::MayHaveSwitched { .. } => FaultCode::OutcomeUnknown,
+            Self::MayHaveRun { .. } | Self::TakenOver { .. } | Self::MayHaveSwitched { .. } => {
+                FaultCode::OutcomeUnknown
+            }
             Self::NotRegistered(_)
             | Self::NoProvider { .. }
             | Self::ProgramMissing { .. }

@@ -42,8 +42,8 @@ pub use contract::epoch::{outcome_for_other_epoch, outcome_without_guest, unknow
 pub use contract::fleecing::{Fleecing, FleecingDisk, FleecingExports, FleecingRequest};
 pub use contract::live_copy::{CopyTarget, DiskCopy, Freeze, LiveCopy, Quiesce, QuiesceReason};
 pub use contract::migration::{
-    Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration, PostCopy,
-    Progress,
+    DirectSwitchover, Endpoint, LiveMigration, MigrationChannel, MigrationIntent,
+    OutgoingMigration, PostCopy, Progress,
 };
 pub use contract::overlays::Overlays;
 pub use contract::{

@@ -91,7 +91,14 @@ fn a_guest_that_its_new_node_cannot_load_continues_on_the_old_one() {
     let refused = migrate(&cluster, "node3.t");
     assert!(refused.failure(1).contains("did not arrive"), "{refused}");
     assert_runs_on(&cluster, 2, 3);
-    // The source has sent everything, so its QEMU reports success.
+    // The return path tells the source's QEMU about the failure.
+    assert!(!refused.stdout.contains("* memory transfer complete"), "{refused}");
+
+    let args = ["instance", "migrate", "-f", "--non-live", "-n", "node3.t", NAME];
+    let refused = cluster.gantry(&args);
+    assert!(refused.failure(1).contains("did not arrive"), "{refused}");
+    assert_runs_on(&cluster, 2, 3);
+    // Without a return path, the source has sent everything, so its QEMU reports success.
     assert!(refused.stdout.contains("* memory transfer complete"), "{refused}");
 }
 

@@ -114,6 +114,14 @@ impl ProcessIdentity {
         Ok(Self::from_pid(self.pid)?.as_ref() == Some(self))
     }
 
+    /// Whether the machine has not rebooted since the process started.
+    ///
+    /// # Errors
+    /// See [`Self::from_pid`].
+    pub fn is_of_this_boot(&self) -> Result<bool, ProcessError> {
+        Ok(read_boot_id()? == self.boot_id)
+    }
+
     /// Sends SIGKILL. Returns false if the process had already exited.
     ///
     /// # Errors

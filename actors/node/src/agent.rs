@@ -28,6 +28,7 @@ use crate::feed::FeedEvent;
 use crate::health_check::neighbors::Probe;
 use crate::journal::{Journal, JournalError, Medium};
 use crate::transfer::incoming::{GuestDisk, GuestMemory, GuestPages, receive, receive_pages};
+use crate::transfer::switchover::{GuestSwitchover, receive_signal};
 
 /// Timeout for adopting the running guests. Querying a thousand guests takes a few seconds. A
 /// shorter timeout would fail the start of a busy node after a reboot; a longer one would hide a
@@ -211,6 +212,14 @@ impl NodeAgent {
             |env, peer, guest, stream| {
                 if let Ok(handle) = env.hypervisor_actors.expecting(peer, &guest) {
                     receive_pages(handle, guest, stream);
+                }
+            },
+        )?;
+        self.accept::<GuestSwitchover, _, _>(
+            |env, peer, guest| env.hypervisor_actors.expecting_switchover(peer, guest).map(drop),
+            |env, peer, guest, stream| {
+                if let Ok(handle) = env.hypervisor_actors.expecting_switchover(peer, &guest) {
+                    receive_signal(handle, guest, stream);
                 }
             },
         )?;

@@ -326,6 +326,7 @@ fn every_call_that_creates_something_has_an_undo() {
                 | NodeCall::DiskAwaitSync(_)
                 | NodeCall::InstanceStop(_)
                 | NodeCall::InstanceReboot(_)
+                | NodeCall::InstanceDiscard(_)
                 | NodeCall::InstanceMigrate(_)
                 | NodeCall::InstanceResizeDisk(_)
                 | NodeCall::InstanceRunOsScript(_)

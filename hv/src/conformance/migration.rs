@@ -45,6 +45,8 @@ macro_rules! migration_conformance_tests {
             an_incoming_guest_cannot_be_started
             a_guest_migrates_as_it_runs
             a_lost_migration_is_resolved
+            a_guest_that_was_taken_over_is_never_discarded
+            a_discarded_guest_is_never_taken_over
         }
     };
 }
@@ -206,8 +208,12 @@ pub async fn a_guest_migrates_as_it_runs(pair: &mut dyn MigrationFixture) {
 pub async fn a_lost_migration_is_resolved(pair: &mut dyn MigrationFixture) {
     let guest = start_and_accept(pair).await;
     let done = Recovery::Done(CallOutcome::default());
-    let accept =
-        InstanceAccept { spec: guest.spec.clone(), from: NodeUuid(Uuid::nil()), with_disks: false };
+    let accept = InstanceAccept {
+        spec: guest.spec.clone(),
+        from: NodeUuid(Uuid::nil()),
+        with_disks: false,
+        direct_switchover: false,
+    };
     assert_eq!(live_migration(&guest.target).recover(MigrationIntent::Accept(&accept)).await, done);
     let migrate = InstanceMigrate {
         instance: guest.instance(),
@@ -231,5 +237,50 @@ pub async fn a_lost_migration_is_resolved(pair: &mut dyn MigrationFixture) {
     guest.target.kill(guest.instance()).await.expect("killed");
     let again = live_migration(&guest.target).recover(MigrationIntent::Accept(&accept)).await;
     assert_eq!(again, Recovery::NotStarted);
+    guest.clean_up().await;
+}
+
+/// Sends a guest for a direct switchover. Returns `None` if the hypervisor has none.
+async fn send_with_permit(pair: &mut dyn MigrationFixture) -> Option<AcceptedGuest> {
+    let [_, target] = pair.hypervisors();
+    let switchover = live_migration(&target).direct_switchover();
+    assert_eq!(switchover.is_some(), target.kind().has_direct_switchover());
+    let switchover = switchover?;
+    let guest = start_and_accept(pair).await;
+    switchover.permit(guest.instance(), guest.spec.epoch).await.expect("permitted");
+    let mut outgoing = guest.outgoing_migration(DeadlineHandle::default().deadline());
+    outgoing.limits.direct_switchover = true;
+    live_migration(&guest.source).migrate(outgoing, &guest.endpoint).await.expect("sent");
+    assert_eq!(guest.query_states().await, [MOVED, ARRIVING]);
+    Some(guest)
+}
+
+/// The target gives no proof for a guest that has run, even after it has exited.
+pub async fn a_guest_that_was_taken_over_is_never_discarded(pair: &mut dyn MigrationFixture) {
+    let Some(guest) = send_with_permit(pair).await else { return };
+    let switchover = live_migration(&guest.target).direct_switchover().expect("supported");
+    let instance = guest.instance();
+    let epoch = guest.spec.epoch;
+    switchover.take_over(instance, epoch).await.expect("resumed");
+    switchover.discard(instance, epoch).await.expect_err("it runs");
+    assert_eq!(guest.query_states().await, [MOVED, RUNNING]);
+    live_migration(&guest.target).resume(instance, epoch).await.expect("confirmed");
+    guest.target.kill(instance).await.expect("killed");
+    let error = switchover.discard(instance, epoch).await.expect_err("it has run");
+    assert!(matches!(error, HvError::TakenOver { .. }), "{error}");
+    guest.clean_up().await;
+}
+
+/// A late signal changes nothing, so the source can resume the guest.
+pub async fn a_discarded_guest_is_never_taken_over(pair: &mut dyn MigrationFixture) {
+    let Some(guest) = send_with_permit(pair).await else { return };
+    let switchover = live_migration(&guest.target).direct_switchover().expect("supported");
+    let instance = guest.instance();
+    for _ in 0..2 {
+        switchover.discard(instance, guest.spec.epoch).await.expect("it has never run");
+        switchover.take_over(instance, guest.spec.epoch).await.expect("ignored");
+    }
+    live_migration(&guest.source).resume(instance, guest.source_epoch()).await.expect("resumed");
+    assert_eq!(guest.query_states().await, [RUNNING, None]);
     guest.clean_up().await;
 }

@@ -10,7 +10,8 @@
 //!
 //! If the last step fails, the guest is removed from the target and resumed on the source. So a
 //! guest never runs twice, and a migration never kills it. [`PostCopy`] trades the second guarantee
-//! for a migration that always converges.
+//! for a migration that always converges. With [`DirectSwitchover`], the source node triggers the
+//! last step, which shortens the guest's pause.
 
 use std::path::{Path, PathBuf};
 
@@ -164,6 +165,47 @@ pub trait LiveMigration: Send + Sync {
     fn post_copy(&self) -> Option<&dyn PostCopy> {
         None
     }
+
+    /// The direct switchover, if the hypervisor supports it.
+    fn direct_switchover(&self) -> Option<&dyn DirectSwitchover> {
+        None
+    }
+}
+
+/// The target's side of a switchover that does not wait for the master.
+///
+/// The signal of the source node may arrive at any time, so [`Self::take_over`] and
+/// [`Self::discard`] exclude each other: whichever comes first decides where the guest executes.
+pub trait DirectSwitchover: Send + Sync {
+    /// Prepares an accepted guest, so that [`Self::take_over`] needs no flush. Idempotent.
+    ///
+    /// # Errors
+    /// Fails if no guest of this epoch is here, or it cannot be prepared.
+    fn permit(&self, instance: InstanceUuid, epoch: RunEpoch)
+    -> BoxFuture<'_, Result<(), HvError>>;
+
+    /// Lets the prepared guest of this epoch execute. Call it only after
+    /// [`LiveMigration::migrate`] has succeeded with [`MigrationLimits::direct_switchover`]. Does
+    /// nothing unless the guest is still incoming: it may since have been paused or sent on.
+    ///
+    /// # Errors
+    /// Fails if the guest cannot execute. [`LiveMigration::resume`] then tries again.
+    fn take_over(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>>;
+
+    /// Removes the incoming guest of this epoch. Success proves that it has never executed here and
+    /// never will. Idempotent.
+    ///
+    /// # Errors
+    /// [`HvError::TakenOver`] if it may have executed; a guest that exists is then left alone.
+    fn discard(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>>;
 }
 
 /// Post-copy migration: the guest starts on the target and fetches its remaining memory from the

@@ -10,10 +10,10 @@ use gantry_model::rpc::calls::{CallOutcome, Recovery};
 use gantry_model::rpc::facts::{CompatibleVersions, MovableGuest};
 
 use super::hypervisor::{FakeHypervisor, VERSION, check_disks, check_spec, guest_report};
-use super::store::{FakeEffect, FakeGuest, LockedStore};
+use super::store::{FakeEffect, FakeGuest, LockedStore, Shutdown};
 use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
 use crate::contract::migration::{
-    Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration,
+    DirectSwitchover, Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration,
 };
 use crate::contract::{Device, GuestChange};
 use crate::error::HvError;
@@ -191,9 +191,75 @@ impl LiveMigration for FakeHypervisor {
                 .unwrap_or_else(|error| unknown_outcome(&error, "ask what became of a migration"))
         })
     }
+
+    fn direct_switchover(&self) -> Option<&dyn DirectSwitchover> {
+        Some(self)
+    }
+}
+
+impl DirectSwitchover for FakeHypervisor {
+    /// There is nothing to flush, because the store never loses a record.
+    fn permit(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(async move {
+            match self.lookup(instance).await?.guest {
+                Some(guest) if guest.spec.epoch == epoch => Ok(()),
+                _ => Err(HvError::NotAccepted { instance, epoch }),
+            }
+        })
+    }
+
+    fn take_over(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.apply_effect(FakeEffect::Resume, instance, move |store, node| {
+            let guest = store.incoming_guest(node, instance, epoch)?;
+            if guest.is_some_and(|guest| guest.memory_received) {
+                store.resume(node, instance)?;
+            }
+            Ok(())
+        }))
+    }
+
+    fn discard(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(async move {
+            self.apply_effect(FakeEffect::Kill, instance, move |store, node| {
+                if store.incoming_guest(node, instance, epoch)?.is_some() {
+                    store.terminate(node, instance, Some(Shutdown::ByHypervisor))?;
+                }
+                Ok(())
+            })
+            .await?;
+            let local = self.lookup(instance).await?;
+            let runs = local.guest.is_some_and(|guest| guest.spec.epoch >= epoch);
+            let has_run = local
+                .last_exit
+                .is_some_and(|end| end.epoch > epoch || (end.epoch == epoch && end.executed));
+            if runs || has_run { Err(HvError::TakenOver { instance }) } else { Ok(()) }
+        })
+    }
 }
 
 impl LockedStore<'_, '_> {
+    /// Returns the node's guest if it has this epoch and has not been resumed.
+    fn incoming_guest(
+        &self,
+        node: &str,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> io::Result<Option<FakeGuest>> {
+        Ok(self.guest(node, instance)?.filter(|guest| guest.incoming && guest.spec.epoch == epoch))
+    }
+
     /// Creates a guest that waits for an incoming migration. If a guest with the same or a newer
     /// epoch exists, records a violation and proceeds.
     fn accept(&mut self, node: &str, spec: &GuestSpec) -> io::Result<()> {
@@ -218,8 +284,7 @@ impl LockedStore<'_, '_> {
         epoch: RunEpoch,
     ) -> io::Result<Option<String>> {
         for node in self.nodes_with(instance)? {
-            let guest = self.guest(&node, instance)?;
-            if guest.is_some_and(|guest| guest.incoming && guest.spec.epoch == epoch) {
+            if self.incoming_guest(&node, instance, epoch)?.is_some() {
                 return Ok(Some(node));
             }
         }

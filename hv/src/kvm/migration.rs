@@ -2,11 +2,12 @@
 //!
 //! The target node starts a QEMU that waits for the memory on a socket. The source node passes its
 //! QEMU a connection to that socket. Neither QEMU decides where the guest executes: the target
-//! starts paused, and only [`LiveMigration::resume`] resumes it. QEMU's status `completed` means
-//! only that everything was written to the connection.
+//! starts paused, and only its daemon resumes it. Without a return path, QEMU's status `completed`
+//! means only that everything was written to the connection.
 
 pub(crate) mod blockers;
 pub(crate) mod post_copy;
+mod switchover;
 pub(crate) mod versions;
 
 use std::time::Duration;
@@ -29,8 +30,8 @@ use super::qmp::migration::{
 use crate::contract::Device;
 use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
 use crate::contract::migration::{
-    Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration, PostCopy,
-    Progress,
+    DirectSwitchover, Endpoint, LiveMigration, MigrationChannel, MigrationIntent,
+    OutgoingMigration, PostCopy, Progress,
 };
 use crate::error::{HvError, QmpError};
 use crate::kvm::cmdline::kvm_params;
@@ -265,6 +266,8 @@ impl KvmHypervisor {
             (Capability::AutoConverge, migration.limits.throttles),
             (Capability::Xbzrle, migration.limits.sends_differences),
             (Capability::PostcopyRam, migration.limits.post_copy),
+            // QEMU then completes only when the target has loaded the guest.
+            (Capability::ReturnPath, migration.limits.direct_switchover),
         ];
         set_capabilities(attached, &capabilities).await?;
         let limits = MigrateSetParameters {
@@ -690,6 +693,10 @@ impl LiveMigration for KvmHypervisor {
     }
 
     fn post_copy(&self) -> Option<&dyn PostCopy> {
+        Some(self)
+    }
+
+    fn direct_switchover(&self) -> Option<&dyn DirectSwitchover> {
         Some(self)
     }
 }

@@ -4,6 +4,7 @@
 //! <base>/run/kvm/<instance uuid>/   mode 0700: its sockets control the guest
 //!   spec      the record of the start; written before QEMU runs
 //!   process   QEMU's process identity; written before the guest's first instruction
+//!   permit    the same, for an incoming guest that may resume; renamed to `process` when it does
 //!   reset     the last reset; written before it is sent, and again when QEMU confirms it
 //!   ended     the exit record; kept until the next start
 //!   console   the last console output; written and kept like `ended`

@@ -113,8 +113,12 @@ async fn an_interrupted_accept_sets_the_limits_when_it_is_recovered_or_repeated(
     let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     let spec = GuestSpec { limits: LIMITS, ..spec };
-    let accept =
-        InstanceAccept { spec: spec.clone(), from: NodeUuid(Uuid::nil()), with_disks: false };
+    let accept = InstanceAccept {
+        spec: spec.clone(),
+        from: NodeUuid(Uuid::nil()),
+        with_disks: false,
+        direct_switchover: false,
+    };
     // The first round launches QEMU.
     for recovers in [false, true, false] {
         let hv = fixture.hypervisor();

@@ -301,6 +301,12 @@ impl HypervisorKind {
         matches!(self, Self::Kvm | Self::Fake)
     }
 
+    /// Whether the two nodes of a migration can switch a guest over without the master.
+    #[must_use]
+    pub fn has_direct_switchover(self) -> bool {
+        matches!(self, Self::Kvm | Self::Fake)
+    }
+
     /// Whether the disks and NICs of its guests can have rate limits.
     #[must_use]
     pub fn has_rate_limits(self) -> bool {

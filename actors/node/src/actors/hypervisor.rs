@@ -44,6 +44,8 @@ struct HypervisorView {
     list_fault: Option<Fault>,
     guests: GuestTable,
     incoming: IncomingMigrations,
+    /// The incoming guests that their source node may tell to resume.
+    switchovers: IncomingMigrations,
 }
 
 impl HypervisorView {
@@ -146,7 +148,10 @@ impl Actor for HypervisorActor {
 impl Drop for HypervisorActor {
     /// Withdraws what only a running actor can vouch for. `stopping` is not called after a panic.
     fn drop(&mut self) {
-        self.view.send_modify(|view| view.incoming = IncomingMigrations::default());
+        self.view.send_modify(|view| {
+            view.incoming = IncomingMigrations::default();
+            view.switchovers = IncomingMigrations::default();
+        });
         let text = format!("the actor of hypervisor {} is not running", self.kind);
         self.mark_unlisted(Fault::new(FaultCode::EnvironmentError, text));
     }

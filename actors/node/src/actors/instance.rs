@@ -308,6 +308,7 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceStop(stop) => stop.hypervisor,
             NodeCall::InstanceReboot(reboot) => reboot.hypervisor,
             NodeCall::InstanceAccept(accept) => accept.spec.hvparams.kind(),
+            NodeCall::InstanceDiscard(discard) => discard.hypervisor,
             NodeCall::InstanceMigrate(migrate) => migrate.hypervisor,
             NodeCall::InstanceResizeDisk(resize) => resize.hypervisor,
             NodeCall::InstanceHotplug(hotplug) => hotplug.hypervisor,

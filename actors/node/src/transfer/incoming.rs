@@ -5,21 +5,37 @@
 //! daemon or actor expects no migrations, so the migration fails and the guest stays where it is.
 //! With post-copy the stream is bidirectional, and the source node may open further streams.
 //!
-//! The master, not this module, decides whether the guest may run here.
+//! This module never resumes the guest.
+
+use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationChannel};
-use gantry_link::{BulkError, BulkReader, BulkStream};
+use gantry_link::{BulkError, BulkReader, BulkStream, BulkWriter};
 use gantry_runtime::BulkKind;
 use gantry_wire::{Access, ErrorChain};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use crate::actors::hypervisor::{HypervisorHandle, IncomingGuest};
+use crate::transfer::replies::{PIECE_BYTES_MAX, encode_piece};
 use crate::transfer::tunnel::{log_failure, require_post_copy, run_tunnel};
 
 /// How many chunks of a stream are passed to the hypervisor in one write. A chunk is often a single
 /// packet, so a lower value costs more system calls; a higher one needs a larger buffer.
 const BATCH_CHUNKS_MAX: usize = 128;
+
+/// The interval at which a hypervisor that has closed its socket is asked whether the guest has
+/// exited. It also closes it after a success, and a lower value would then delay the resume.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often it is asked. With a lower value, the reason of a slow exit is missing from the job's
+/// log; the source node does not wait for a higher one.
+const EXIT_POLLS_MAX: u32 = 30;
+
+/// How long a failed migration may take to send its reason, which covers all these polls.
+const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The bulk stream for the memory of a migrating guest.
 pub(crate) struct GuestMemory;
@@ -73,21 +89,78 @@ async fn receive_memory(
     hypervisor: &dyn Hypervisor,
     endpoint: &Endpoint,
     guest: IncomingGuest,
-    mut stream: BulkStream,
+    stream: BulkStream,
 ) {
     let instance = guest.instance;
-    let received = forward_to_hypervisor(endpoint, stream.reader).await;
-    let Err(error) = received else {
-        return tracing::info!(%instance, "the memory of a guest has arrived");
-    };
-    tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
-    if let Some(reason) = fetch_exit_reason(hypervisor, guest).await {
-        // The reason is for the job log. Without it, the source node still notices the failure.
-        let sent = stream.writer.write(reason.into_bytes().into()).await;
-        if sent.is_ok() {
-            let _best_effort = stream.writer.finish().await;
+    match relay(hypervisor, endpoint, guest, stream).await {
+        Ok(()) => tracing::info!(%instance, "the memory of a guest has arrived"),
+        Err(error) => {
+            tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
         }
     }
+}
+
+/// Passes the memory to the hypervisor, and its replies to the source node.
+async fn relay(
+    hypervisor: &dyn Hypervisor,
+    endpoint: &Endpoint,
+    guest: IncomingGuest,
+    stream: BulkStream,
+) -> Result<(), ReceiveError> {
+    let BulkStream { writer, reader } = stream;
+    let (output, input) = match endpoint.open().await {
+        Ok(socket) => socket.into_split(),
+        Err(error) => {
+            drop(reader);
+            let _best_effort = end_replies(hypervisor, guest, writer).await;
+            return Err(error.into());
+        }
+    };
+    let mut memory = pin!(forward_to_hypervisor(reader, input));
+    let mut replies = pin!(send_replies(hypervisor, guest, output, writer));
+    tokio::select! {
+        biased;
+        received = &mut memory => {
+            if received.is_err() {
+                // The reason is for the job log. Without it, the source still notices the failure.
+                let _best_effort = tokio::time::timeout(REASON_TIMEOUT, replies).await;
+            }
+            received
+        }
+        // If the stream has failed, the other direction reports it.
+        _ = &mut replies => memory.await,
+    }
+}
+
+async fn send_replies(
+    hypervisor: &dyn Hypervisor,
+    guest: IncomingGuest,
+    mut output: OwnedReadHalf,
+    mut writer: BulkWriter,
+) -> Result<(), BulkError> {
+    let mut piece = [0; PIECE_BYTES_MAX];
+    // A hypervisor that exits with unread memory resets the socket, which also ends its output.
+    while let Ok(n_bytes @ 1..) = output.read(&mut piece).await {
+        writer.write(encode_piece(&piece[..n_bytes]).into()).await?;
+    }
+    end_replies(hypervisor, guest, writer).await
+}
+
+/// Tells the source node that the hypervisor has closed its socket, and why if it has failed.
+async fn end_replies(
+    hypervisor: &dyn Hypervisor,
+    guest: IncomingGuest,
+    mut writer: BulkWriter,
+) -> Result<(), BulkError> {
+    writer.write(encode_piece(&[]).into()).await?;
+    for _ in 0..EXIT_POLLS_MAX {
+        tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+        if let Some(reason) = fetch_exit_reason(hypervisor, guest).await {
+            writer.write(reason.into_bytes().into()).await?;
+            break;
+        }
+    }
+    writer.finish().await
 }
 
 /// Connects a post-copy stream to the hypervisor.
@@ -107,15 +180,14 @@ pub(crate) fn receive_pages(handle: &HypervisorHandle, guest: IncomingGuest, str
 
 /// Writes everything that has arrived at once, but never waits for more.
 async fn forward_to_hypervisor(
-    endpoint: &Endpoint,
     reader: BulkReader,
+    mut socket: OwnedWriteHalf,
 ) -> Result<(), ReceiveError> {
-    let mut socket = endpoint.open().await?;
     let chunks = futures_util::stream::try_unfold(reader, |mut reader| async move {
         let chunk = reader.read().await?;
         Ok::<_, BulkError>(chunk.map(|bytes| (bytes, reader)))
     });
-    let mut batches = std::pin::pin!(chunks.ready_chunks(BATCH_CHUNKS_MAX));
+    let mut batches = pin!(chunks.ready_chunks(BATCH_CHUNKS_MAX));
     let mut buffer = Vec::new();
     while let Some(batch) = batches.next().await {
         buffer.clear();

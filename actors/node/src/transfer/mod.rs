@@ -2,4 +2,6 @@
 
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
+mod replies;
+pub(crate) mod switchover;
 pub(crate) mod tunnel;

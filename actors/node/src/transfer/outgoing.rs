@@ -11,13 +11,14 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{HvError, Hypervisor, MigrationChannel, OutgoingMigration};
-use gantry_link::{BulkError, BulkStream};
+use gantry_link::{BulkError, BulkReader, BulkStream, BulkWriter};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
 use gantry_wire::ErrorChain;
 use parking_lot::Mutex;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
+use tokio::net::unix::{ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
 
 use crate::actors::hypervisor::{HypervisorHandle, IncomingGuest, MigrationFuture, SendOutcome};
@@ -25,6 +26,8 @@ use crate::bulk::connect;
 use crate::env::NodeEnv;
 use crate::faults::{guest_fault, migration_unsupported};
 use crate::transfer::incoming::{GuestMemory, GuestPages};
+use crate::transfer::replies::ReplyDecoder;
+use crate::transfer::switchover::{open_signal_stream, send_signal};
 use crate::transfer::tunnel::{Tunnels, require_post_copy};
 
 /// How many bytes are read from a hypervisor at once. A lower value costs more system calls; a
@@ -34,9 +37,6 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// How long the target node may take to report why it rejects a guest; its hypervisor has to exit
 /// first. A higher value delays the report of a failure when the node sends no reason.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The maximum number of bytes that are read of the target node's reason for a rejection.
-const REASON_BYTES_MAX: usize = 4096;
 
 /// Starts or continues a migration.
 pub(crate) async fn send(
@@ -55,7 +55,12 @@ pub(crate) async fn send(
             _ => finish_post_copy(hypervisor, request, channel).boxed(),
         }
     };
-    handle.send_guest(call, start).await
+    let (signal_stream, outcome) =
+        tokio::join!(open_signal_stream(env, call), handle.send_guest(call, start));
+    if let (Some(stream), SendOutcome::Ended(Ok(()))) = (signal_stream, &outcome) {
+        send_signal(handle, stream).await;
+    }
+    outcome
 }
 
 /// The migration channel to the target node: a socket for the hypervisor, and a bulk stream.
@@ -145,10 +150,10 @@ async fn send_guest(
     };
     let (sent, forwarded) = tokio::join!(migrate, forwarding);
     match (sent, forwarded) {
-        (Ok(()), Ok(stream)) => {
+        (Ok(()), Ok(forwarded)) => {
             // Finish in the background: the guest is paused, and the acknowledgement may be
             // delayed. The target node waits for the data anyway.
-            if let Some(mut stream) = stream {
+            if let Some(Forwarded { mut stream, .. }) = forwarded {
                 tunnels.keep_open(async move { Ok(stream.writer.finish().await?) });
             }
             Ok(())
@@ -163,7 +168,15 @@ async fn send_guest(
         }
         (Err(error), forwarded) => {
             let mut fault = guest_fault(&error, &attempted);
-            fault.chain.extend(forwarded.err().map(|error| error.to_string()));
+            let reason = match forwarded {
+                // With a return path, the hypervisor notices a rejection before the stream fails.
+                Ok(Some(Forwarded { mut stream, replies })) => {
+                    read_reason(&mut stream.reader, replies).await
+                }
+                Ok(None) => None,
+                Err(error) => Some(error.to_string()),
+            };
+            fault.chain.extend(reason);
             Err(fault)
         }
     }
@@ -183,40 +196,81 @@ enum ForwardError {
     RefusedByPeer { reason: String },
 }
 
-/// Forwards the hypervisor's output to the other node until the hypervisor closes its socket.
+/// A stream on which all output of the hypervisor has been sent.
+struct Forwarded {
+    stream: BulkStream,
+    replies: ReplyDecoder,
+}
+
+/// Forwards the hypervisor's output to the other node, and the replies to the hypervisor, until the
+/// hypervisor closes its socket.
 async fn forward(
     connection: oneshot::Receiver<(UnixStream, BulkStream)>,
-) -> Result<Option<BulkStream>, ForwardError> {
+) -> Result<Option<Forwarded>, ForwardError> {
     let Ok((mut socket, mut stream)) = connection.await else { return Ok(None) };
-    loop {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        match socket.read_buf(&mut chunk).await {
-            Ok(0) => return Ok(Some(stream)),
-            Ok(_) => {}
-            Err(error) => return Err(ForwardError::Read(error)),
+    let mut replies = ReplyDecoder::default();
+    let sent = {
+        let (output, input) = socket.split();
+        let mut memory = std::pin::pin!(send_memory(output, &mut stream.writer));
+        tokio::select! {
+            biased;
+            // The replies come first, because the guest is paused until the last one arrives.
+            () = pass_replies(&mut stream.reader, &mut replies, input) => memory.await,
+            sent = &mut memory => sent,
         }
-        if let Err(error) = stream.writer.write(chunk.into()).await {
-            // Close the socket first, so that the hypervisor notices the failure at once.
-            drop(socket);
-            let reason = tokio::time::timeout(REASON_TIMEOUT, read_reason(stream)).await;
-            let reason = reason.unwrap_or_default();
-            return Err(if reason.is_empty() {
-                ForwardError::Write(error)
-            } else {
-                ForwardError::RefusedByPeer { reason }
-            });
+    };
+    // Close the socket first, so that the hypervisor notices a failure at once.
+    drop(socket);
+    match sent {
+        Ok(()) => Ok(Some(Forwarded { stream, replies })),
+        Err(ForwardError::Write(error)) => {
+            Err(match read_reason(&mut stream.reader, replies).await {
+                Some(reason) => ForwardError::RefusedByPeer { reason },
+                None => ForwardError::Write(error),
+            })
         }
+        Err(error) => Err(error),
     }
 }
 
-/// Reads the other node's reason for closing the stream.
-async fn read_reason(mut stream: BulkStream) -> String {
-    let mut message = Vec::new();
-    while let Ok(Some(bytes)) = stream.reader.read().await
-        && message.len() < REASON_BYTES_MAX
-    {
-        message.extend_from_slice(&bytes);
+async fn send_memory(
+    mut output: ReadHalf<'_>,
+    writer: &mut BulkWriter,
+) -> Result<(), ForwardError> {
+    loop {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        if output.read_buf(&mut chunk).await.map_err(ForwardError::Read)? == 0 {
+            return Ok(());
+        }
+        writer.write(chunk.into()).await.map_err(ForwardError::Write)?;
     }
-    message.truncate(REASON_BYTES_MAX);
-    String::from_utf8_lossy(&message).into_owned()
+}
+
+/// Passes on the replies of the other hypervisor. When they end, a hypervisor that still waits for
+/// its acknowledgement fails the migration, and resumes the guest.
+async fn pass_replies(
+    reader: &mut BulkReader,
+    replies: &mut ReplyDecoder,
+    mut input: WriteHalf<'_>,
+) {
+    while !replies.has_output_ended() {
+        let Ok(Some(bytes)) = reader.read_without_timeout().await else { break };
+        let output = replies.decode(&bytes);
+        if input.write_all(&output).await.is_err() {
+            break;
+        }
+    }
+    let _already_closed = input.shutdown().await;
+}
+
+/// Reads the other node's reason for rejecting the guest.
+async fn read_reason(reader: &mut BulkReader, mut replies: ReplyDecoder) -> Option<String> {
+    let reading = async {
+        while !replies.is_reason_full() {
+            let Ok(Some(bytes)) = reader.read().await else { break };
+            replies.decode(&bytes);
+        }
+    };
+    let _timed_out = tokio::time::timeout(REASON_TIMEOUT, reading).await;
+    replies.reason()
 }

@@ -12,7 +12,8 @@ use gantry_model::ids::RunEpoch;
 use gantry_model::jobs::steps::{StepId, StepResult};
 use gantry_model::messages::{CallNode, InstallTerm};
 use gantry_model::rpc::calls::{
-    CallOutcome, DiskGrow, DiskRemove, DiskWriteImage, InstanceStart, NodeCall, node_path,
+    CallOutcome, DiskGrow, DiskRemove, DiskWriteImage, InstanceAccept, InstanceStart, NodeCall,
+    node_path,
 };
 use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
@@ -98,6 +99,15 @@ async fn prepare(fixture: &Fixture, call: &NodeCall) {
         }
         NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) | NodeCall::InstanceCapture(_) => {
             node.call_ok(&message(0, start(1))).await;
+        }
+        NodeCall::InstanceDiscard(_) => {
+            let accept = InstanceAccept {
+                spec: spec(2),
+                from: NODE,
+                with_disks: false,
+                direct_switchover: true,
+            };
+            node.call_ok(&message(0, accept)).await;
         }
         NodeCall::InstanceMigrate(_) | NodeCall::InstanceResume(_) => {
             node.call_ok(&message(0, start(1))).await;
@@ -188,6 +198,7 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
         NodeCall::InstanceAccept(_) => {
             assert_eq!(list_guest_locations(fixture).await, [("node1", false)]);
         }
+        NodeCall::InstanceDiscard(_) => assert!(list_guest_locations(fixture).await.is_empty()),
         NodeCall::InstanceMigrate(_) => {
             assert_eq!(list_guest_locations(fixture).await, [("node1", false), ("node2", false)]);
         }
@@ -383,6 +394,7 @@ crash_tests! {
     instance_stop = "instance.stop";
     instance_reboot = "instance.reboot";
     instance_accept = "instance.accept";
+    instance_discard = "instance.discard";
     instance_migrate = "instance.migrate";
     instance_resize_disk = "instance.resize-disk";
     instance_hotplug = "instance.hotplug";

@@ -73,7 +73,10 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
         start(1).into(),
         stop(1_000).into(),
         reboot().into(),
-        InstanceAccept { spec: spec(2), from: NODE, with_disks: false }.into(),
+        InstanceAccept { spec: spec(2), from: NODE, with_disks: false, direct_switchover: true }
+            .into(),
+        InstanceDiscard { instance: WEB1, hypervisor, epoch: RunEpoch(2), disks: Vec::new() }
+            .into(),
         migrate().into(),
         InstanceResizeDisk { hypervisor, disk: grown_disk(fixture) }.into(),
         InstanceHotplug {

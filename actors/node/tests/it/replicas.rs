@@ -52,6 +52,7 @@ fn an_incoming_migration_requires_shared_disks() {
             spec: GuestSpec { disks: vec![replica()], ..spec(2) },
             from: NODE,
             with_disks: false,
+            direct_switchover: false,
         };
         // The local replica is not shared, as after a reboot of this node.
         let fault = node.call_err(&message(2, accept.clone())).await;

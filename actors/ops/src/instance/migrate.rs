@@ -8,6 +8,7 @@
 mod cleanup;
 mod live;
 mod post_copy;
+mod switchover;
 
 use gantry_engine::guests::{self, MigrationBlocker};
 use gantry_engine::jobs::LockStage;

@@ -69,6 +69,23 @@ async fn oldest_exit_records_are_pruned() {
 }
 
 #[test]
+fn a_permit_counts_as_used_after_a_reboot() {
+    let base = tempfile::tempdir().expect("tempdir");
+    let record = record(1);
+    let dir = RunDir::new(base.path(), record.spec.instance);
+    for has_rebooted in [true, false] {
+        let own = gantry_host::ProcessIdentity::from_pid(std::process::id()).expect("asks");
+        let mut process = own.expect("lives");
+        if has_rebooted {
+            process.boot_id = "earlier".to_owned();
+        }
+        dir.begin_start(&record).expect("written");
+        dir.write_permit(&process).expect("written");
+        assert_eq!(dir.record_exit(record.spec.epoch).expect("written").executed, has_rebooted);
+    }
+}
+
+#[test]
 fn unknown_run_state_counts_as_running() {
     use crate::kvm::lifecycle::watch::to_guest_state;
     let state_for =

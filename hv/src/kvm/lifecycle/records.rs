@@ -133,6 +133,10 @@ impl RunDir {
         self.path().join("process")
     }
 
+    fn permit_path(&self) -> PathBuf {
+        self.path().join("permit")
+    }
+
     fn reset_path(&self) -> PathBuf {
         self.path().join("reset")
     }
@@ -200,6 +204,36 @@ impl RunDir {
         self.process_path().exists()
     }
 
+    /// Durably records that an incoming guest may be allowed to execute without another flush.
+    pub(crate) fn write_permit(&self, process: &ProcessIdentity) -> Result<(), HvError> {
+        self.write(&self.permit_path(), process)
+    }
+
+    /// Like [`Self::mark_executing`], but without a flush. Returns false and changes nothing if the
+    /// guest has no permit, or has already been allowed to execute.
+    pub(crate) fn use_permit(&self) -> Result<bool, HvError> {
+        if self.may_execute() {
+            return Ok(false);
+        }
+        let permit = self.permit_path();
+        match std::fs::rename(&permit, self.process_path()) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(source) => Err(io_error("rename", &permit)(source)),
+        }
+    }
+
+    /// Whether the guest of the last start may have executed, until its exit is recorded. A power
+    /// loss can undo [`Self::use_permit`], so a permit from an earlier boot counts as used.
+    pub(crate) fn may_have_executed(&self) -> bool {
+        let is_permit_unused = match self.read::<ProcessIdentity>(&self.permit_path()) {
+            Ok(Some(process)) => process.is_of_this_boot().unwrap_or(false),
+            Ok(None) => true,
+            Err(_) => false,
+        };
+        self.may_execute() || !is_permit_unused
+    }
+
     /// Undoes [`Self::mark_executing`] when a start is rolled back.
     pub(crate) fn unmark_executing(&self) -> Result<(), HvError> {
         let process = self.process_path();
@@ -213,7 +247,7 @@ impl RunDir {
 
     /// Records the guest's exit and removes its runtime files.
     pub(crate) fn record_exit(&self, epoch: RunEpoch) -> Result<ExitRecord, HvError> {
-        let executed = self.process_path().exists();
+        let executed = self.may_have_executed();
         let mut log_tail = self.read_log_tail();
         // If the exit was already recorded, the log is gone and only that record has its tail.
         if log_tail.is_empty()
@@ -329,6 +363,7 @@ impl RunDir {
         ];
         let files = [
             self.process_path(),
+            self.permit_path(),
             self.reset_path(),
             self.pid_file(),
             self.log_file(),

@@ -75,8 +75,10 @@ pub(crate) struct CapabilityStatus {
 pub(crate) enum Capability {
     AutoConverge,
     Events,
+    LateBlockActivate,
     PauseBeforeSwitchover,
     PostcopyRam,
+    ReturnPath,
     Xbzrle,
 }
 

@@ -57,6 +57,22 @@ pub struct InstanceAccept {
     pub from: NodeUuid,
     /// Whether that node also sends the content of the disks.
     pub with_disks: bool,
+    /// Whether the guest may resume as soon as that node signals that it has stopped its own. Only
+    /// an [`InstanceDiscard`] takes this permission back.
+    pub direct_switchover: bool,
+}
+
+/// Removes an incoming guest unless it may have executed. Success proves that the guest of this
+/// epoch has never run on the node and never will, so its source node may resume the original.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct InstanceDiscard {
+    pub instance: InstanceUuid,
+    pub hypervisor: HypervisorKind,
+    /// The epoch under which the guest was accepted.
+    pub epoch: RunEpoch,
+    /// The disks to release once the guest is gone.
+    pub disks: Vec<Volume>,
 }
 
 /// Migrates a running guest to the node that has accepted it. Afterwards the guest is paused here,
@@ -118,6 +134,9 @@ pub struct MigrationLimits {
     pub sends_differences: bool,
     /// Whether the guest may start on the target node before all of its memory has arrived.
     pub post_copy: bool,
+    /// Whether the source node waits until the target has loaded the guest, and then tells it to
+    /// resume. The target node must have [accepted](InstanceAccept::direct_switchover) that.
+    pub direct_switchover: bool,
 }
 
 /// Resumes a guest after a migration: on the target node if the guest has arrived, on the source
@@ -155,6 +174,7 @@ impl MigrationLimits {
             throttles: params.migration_caps().any(|cap| cap == "auto-converge"),
             sends_differences: params.migration_caps().any(|cap| cap == "xbzrle"),
             post_copy: params.has_post_copy(),
+            direct_switchover: false,
         }
     }
 }

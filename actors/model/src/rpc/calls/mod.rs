@@ -37,9 +37,9 @@ use gantry_wire::ActorPath;
 pub use hooks::NodeRunHooks;
 pub use images::{ImageAction, ImageAnswer, NodeImage};
 pub use instance::{
-    Hotplug, InstanceAccept, InstanceHotplug, InstanceMigrate, InstanceReboot, InstanceResizeDisk,
-    InstanceResume, InstanceStart, InstanceStop, MigrationInProgress, MigrationLimits,
-    MigrationStage,
+    Hotplug, InstanceAccept, InstanceDiscard, InstanceHotplug, InstanceMigrate, InstanceReboot,
+    InstanceResizeDisk, InstanceResume, InstanceStart, InstanceStop, MigrationInProgress,
+    MigrationLimits, MigrationStage,
 };
 pub use node::{
     DelaySocket, NodeDelay, NodeLeave, NodePowerCycle, NodeRenewCertificate, NodeRunRestricted,
@@ -219,6 +219,8 @@ node_calls! {
     InstanceReboot = "instance.reboot", Normal, |call| Instance(call.instance);
     /// Prepares an incoming migration.
     InstanceAccept = "instance.accept", Normal, |call| Instance(call.spec.instance);
+    /// Removes an incoming guest that has never executed.
+    InstanceDiscard = "instance.discard", Normal, |call| Instance(call.instance);
     /// Migrates a running guest to another node.
     InstanceMigrate = "instance.migrate", Long + report_after, |call| Instance(call.instance)
         => Sending(MigrationInProgress);

@@ -117,6 +117,7 @@ impl NodeCall {
             Self::InstanceResizeDisk(call) => vec![&mut call.disk],
             Self::InstanceStart(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
+            Self::InstanceDiscard(call) => call.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunHelper(call) => {

@@ -108,6 +108,18 @@ impl HypervisorActors {
         found.ok_or(NotExpected::Instance(guest.instance))
     }
 
+    /// The hypervisor whose guest this peer may tell to resume.
+    pub(crate) fn expecting_switchover(
+        &self,
+        from: &Peer,
+        guest: &IncomingGuest,
+    ) -> Result<&HypervisorHandle, NotExpected> {
+        let mut handles = self.all().iter();
+        let found =
+            handles.find(|handle| handle.view.borrow().switchovers.check(from, guest).is_ok());
+        found.ok_or(NotExpected::Instance(guest.instance))
+    }
+
     /// The disks of this guest, if this peer may write them.
     pub(crate) fn incoming_disks(
         &self,
@@ -139,6 +151,19 @@ impl HypervisorHandle {
     ) -> Result<(), Fault> {
         self.ask(move |actor| {
             actor.view.send_modify(|view| view.incoming.expect(instance, migration));
+        })
+        .await
+    }
+
+    /// Lets the source node tell a guest to resume, and returns when its streams are admitted.
+    pub(crate) async fn expect_switchover(
+        &self,
+        guest: IncomingGuest,
+        from: NodeUuid,
+    ) -> Result<(), Fault> {
+        let migration = IncomingMigration { epoch: guest.epoch, from, endpoint: None, disks: None };
+        self.ask(move |actor| {
+            actor.view.send_modify(|view| view.switchovers.expect(guest.instance, migration));
         })
         .await
     }

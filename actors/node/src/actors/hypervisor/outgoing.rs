@@ -212,7 +212,10 @@ impl HypervisorActors {
         for handle in self.candidates(instance) {
             handle.tell(move |actor, _| {
                 actor.outgoing.end(instance);
-                actor.view.send_modify(|view| view.incoming.forget(instance));
+                actor.view.send_modify(|view| {
+                    view.incoming.forget(instance);
+                    view.switchovers.forget(instance);
+                });
             });
         }
     }

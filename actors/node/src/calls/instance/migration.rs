@@ -8,7 +8,7 @@ use gantry_model::config::{GuestSpec, MirrorRole};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{
-    CallOutcome, CallWithAnswer, InstanceAccept, InstanceMigrate, InstanceResume,
+    CallOutcome, CallWithAnswer, InstanceAccept, InstanceDiscard, InstanceMigrate, InstanceResume,
     MigrationInProgress, MigrationStage, Recovery,
 };
 use gantry_model::rpc::progress::{Activity, Progress};
@@ -16,12 +16,15 @@ use gantry_model::rpc::report::GuestState;
 use gantry_storage::StorageError;
 
 use super::{attach_all, detach_all, hypervisor, hypervisor_handle, refuse_second_guest};
-use crate::actors::hypervisor::{HypervisorHandle, IncomingDisks, IncomingMigration, SendOutcome};
+use crate::actors::hypervisor::{
+    HypervisorHandle, IncomingDisks, IncomingGuest, IncomingMigration, SendOutcome,
+};
 use crate::calls::CallHandler;
 use crate::calls::disk::mirror;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
 use crate::transfer::outgoing;
+use crate::transfer::switchover::require_direct_switchover;
 use crate::transfer::tunnel::require_post_copy;
 
 /// How many times one call begins a migration that is interrupted. With one try, a restart of the
@@ -67,6 +70,19 @@ async fn export(
     Ok(IncomingDisks { endpoint, devices: paths.collect() })
 }
 
+/// Lets the source node resume the accepted guest.
+async fn permit_switchover(
+    handle: &HypervisorHandle,
+    call: &InstanceAccept,
+    attempted: &str,
+) -> Result<(), Fault> {
+    let guest = IncomingGuest { instance: call.spec.instance, epoch: call.spec.epoch };
+    let to_fault = |error: HvError| guest_fault(&error, attempted);
+    let switchover = require_direct_switchover(&*handle.hypervisor).map_err(to_fault)?;
+    switchover.permit(guest.instance, guest.epoch).await.map_err(to_fault)?;
+    handle.expect_switchover(guest, call.from).await.map_err(|fault| fault.context(attempted))
+}
+
 impl CallHandler for InstanceAccept {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
@@ -95,7 +111,10 @@ impl CallHandler for InstanceAccept {
                     let endpoint = Some(endpoint);
                     let incoming = IncomingMigration { epoch, from: self.from, endpoint, disks };
                     let handle = hypervisor_handle(env, spec.hvparams.kind(), &attempted)?;
-                    // If this fails, the rollback removes the guest.
+                    // If one of these fails, the rollback removes the guest.
+                    if self.direct_switchover {
+                        permit_switchover(handle, self, &attempted).await?;
+                    }
                     let expected = handle.expect_guest(spec.instance, incoming).await;
                     expected.map_err(|fault| fault.context(&*attempted))?;
                     let mut warnings = crate::metadata::offer(env, spec).await;
@@ -113,6 +132,32 @@ impl CallHandler for InstanceAccept {
 
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         recover(env, self.spec.hvparams.kind(), MigrationIntent::Accept(self)).boxed()
+    }
+}
+
+impl CallHandler for InstanceDiscard {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("discard the incoming guest of instance {}", self.instance);
+            let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
+            let to_fault = |error: HvError| guest_fault(&error, &attempted);
+            let switchover = require_direct_switchover(&*hypervisor).map_err(to_fault)?;
+            let discarded = switchover.discard(self.instance, self.epoch).await;
+            env.resources_changed.notify_one();
+            discarded.map_err(to_fault)?;
+            // The guest of an older start may still use the disks.
+            if !matches!(hypervisor.query(self.instance).await, Ok(None)) {
+                return Ok(CallOutcome::default());
+            }
+            crate::firewall::release(env, self.hypervisor, self.instance);
+            Ok(CallOutcome::with_notes(detach_all(env, &self.disks).await))
+        }
+        .boxed()
+    }
+
+    /// Repeating the call is safe, and gives the same answer.
+    fn recover<'a>(&'a self, _: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async { Recovery::NotStarted }.boxed()
     }
 }
 

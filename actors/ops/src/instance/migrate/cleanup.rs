@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::live::resume_call;
 use super::post_copy::PostCopy;
+use super::switchover;
 use crate::steps::mirror::Replicas;
 use crate::steps::relocation::{StepBuilder, stop_outdated_step};
 use crate::steps::{guest, mirror};
@@ -36,6 +37,8 @@ pub struct CleanUp {
     is_paused: bool,
     /// The epoch of the leftover guest on the other node.
     leftover_epoch: Option<RunEpoch>,
+    /// The epoch of a guest that the other node must discard, because a signal could resume it.
+    discarded_epoch: Option<RunEpoch>,
     /// The migration limits, if the leftover guest still has memory that the new guest needs.
     post_copy: Option<MigrationLimits>,
     /// Whether the migration switched to post-copy but the new guest has not been resumed yet.
@@ -162,6 +165,16 @@ pub(super) fn check(
     };
     let is_needed =
         leftover.is_some_and(|leftover| is_leaving(leftover) || may_be_needed(leftover));
+    let is_paused = moved.is_none() && current.is_some_and(|current| !is_running(&current));
+    // The signal of a direct switchover may arrive after the nodes have answered.
+    let needs_proof = switchover::is_possible(instance)
+        && moved.is_none()
+        && !target.offline
+        && (target_is_waiting || is_paused);
+    let open = instance.open_migration.filter(|open| open.target == target.uuid);
+    let incoming_epoch = newer.map(|report| report.epoch).or(open.map(|open| open.epoch));
+    let discarded_epoch = incoming_epoch.filter(|_| needs_proof);
+    let leftover_epoch = leftover.map(|report| report.epoch);
     Ok(CleanUp {
         post_copy: is_needed.then_some(MigrationLimits { post_copy: true, ..limits }),
         awaits_resume,
@@ -170,8 +183,9 @@ pub(super) fn check(
         host: home.clone(),
         other: other.clone(),
         epoch,
-        is_paused: moved.is_none() && current.is_some_and(|current| !is_running(&current)),
-        leftover_epoch: leftover.map(|report| report.epoch),
+        is_paused,
+        leftover_epoch: leftover_epoch.filter(|epoch| Some(*epoch) != discarded_epoch),
+        discarded_epoch,
     })
 }
 
@@ -208,6 +222,12 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
         split.add_transfer_steps(&mut script, done);
     }
     script.log(format!("* closing instance disks on node {}", other.name));
+    if let Some(epoch) = plan.discarded_epoch {
+        let discard =
+            switchover::discard_action(instance, other.uuid, epoch, instance.volumes(other.uuid));
+        script
+            .add(Step::new(format!("discard the incoming guest on node {}", other.name), discard));
+    }
     script
         .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, other.uuid, epoch)));
     if plan.is_paused && plan.is_held_by_migration() {

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::modify::balloon_step;
 use super::post_copy::{PostCopy, progress_reports};
+use super::switchover;
 use crate::require_answer;
 use crate::steps::live_copy::report_interval;
 use crate::steps::mirror::Replicas;
@@ -45,6 +46,8 @@ pub struct Migration {
     live: bool,
     /// Whether the guest is paused, and stays so on the node that has it afterwards.
     paused: bool,
+    /// Whether the target node may resume the guest without waiting for the master.
+    direct_switchover: bool,
     /// The size to balloon the guest down to first, because the target node has no more memory.
     shrinks_to: Option<MiB>,
     /// The epoch of a stale guest on the target node.
@@ -80,7 +83,10 @@ impl Migration {
 
     fn post_copy(&self) -> PostCopy<'_> {
         let Self { instance, source, target, spec, .. } = self;
-        let limits = MigrationLimits::from_hvparams(&spec.hvparams);
+        let limits = MigrationLimits {
+            direct_switchover: self.direct_switchover,
+            ..MigrationLimits::from_hvparams(&spec.hvparams)
+        };
         PostCopy { instance, source: source.uuid, target, epoch: spec.epoch, limits }
     }
 }
@@ -184,12 +190,17 @@ pub(super) fn check(
     {
         params.forbid_post_copy();
     }
+    // The switch to post-copy is a step of its own, and a non-live migration pauses long anyway.
+    let direct_switchover = mode == MigrationMode::Live
+        && switchover::is_possible(instance)
+        && !MigrationLimits::from_hvparams(&hvparams).post_copy;
     Ok(Migration {
         instance: instance.clone(),
         source: source.as_ref().clone(),
         target: target.clone(),
         live: mode == MigrationMode::Live,
         paused,
+        direct_switchover,
         leftover_epoch: find_outdated_guest(facts, instance, target)?,
         iso_steps: cdrom::fetch_steps(state, &spec, target)?,
         spec: GuestSpec { hvparams, balloon, ..spec },
@@ -308,10 +319,18 @@ fn prepare(plan: &Migration, script: &mut StepBuilder) {
     let resume_source = StepAction::call(source.uuid, plan.resume_call(instance.run_epoch));
     script.add(reserve_epoch_step(plan).undone_by(resume_source));
     let with_disks = with_disks::is_needed(instance);
-    let accept = InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks };
+    let direct_switchover = plan.direct_switchover;
+    let accept =
+        InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks, direct_switchover };
     let name = format!("accept instance {} on node {}", instance.name, target.name);
     let accept = Step::new(name, StepAction::call(target.uuid, accept));
-    script.add(accept.undone_by(StepAction::call(target.uuid, stop_incoming_call(plan))));
+    if direct_switchover {
+        let discard =
+            switchover::discard_action(instance, target.uuid, spec.epoch, spec.disks.clone());
+        script.add(accept.undone_only_by(discard));
+    } else {
+        script.add(accept.undone_by(StepAction::call(target.uuid, stop_incoming_call(plan))));
+    }
 }
 
 /// Adds the steps of the memory transfer. Returns `Some` if the migration switched to post-copy.

@@ -61,6 +61,8 @@ pub(crate) fn check(
     let mode = Some(MigrationMode::Live);
     let op = InstanceMigrate { mode, ignore_ipolicy, ..InstanceMigrate::new(old.name.clone()) };
     let mut plan = super::check(&op, state, facts, old, target)?;
+    // A move changes the configuration before the guest resumes.
+    plan.direct_switchover = false;
     for (from, to) in old.disks.iter().zip(&new.disks) {
         plan.spec.replace_disk(from.uuid, &new.volume(to, target.uuid));
     }
