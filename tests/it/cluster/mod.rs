@@ -51,6 +51,7 @@ mod stale_replicas;
 mod start_order;
 mod storage_isolation;
 mod submission;
+mod switchover;
 mod transitions;
 mod verify;
 mod watcher;

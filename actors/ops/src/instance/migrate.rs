@@ -269,6 +269,10 @@ fn find_migration_blocker(
 }
 
 #[cfg(test)]
+mod model_check;
+#[cfg(test)]
 mod running_tests;
+#[cfg(test)]
+mod switchover_tests;
 #[cfg(test)]
 mod tests;
