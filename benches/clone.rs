@@ -44,8 +44,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let has_tools =
         ["/usr/sbin/mkfs.xfs", "/dev/loop-control"].map(|path| Path::new(path).exists());
     if has_tools.contains(&false) || !nix::unistd::geteuid().is_root() {
-        let label = "skipped: it needs root, loop devices and the package xfsprogs";
-        return Ok(vec![Figure::without_peer(label, "-", 0.0)]);
+        return Ok(vec![Figure::skipped("it needs root, loop devices and the package xfsprogs")]);
     }
     block_on(async {
         let cluster = VoterCluster::start(1).await?;

@@ -86,7 +86,7 @@ fn run_pass(cluster: &VoterCluster, name: &str, number: usize) -> anyhow::Result
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     if !Path::new(SOCAT).exists() {
-        return Ok(vec![Figure::without_peer("skipped: the package socat is missing", "-", 0.0)]);
+        return Ok(vec![Figure::skipped("the package socat is missing")]);
     }
     block_on(async {
         let cluster = VoterCluster::start(3).await?;

@@ -43,11 +43,7 @@ const COMPARISONS: [Comparison; 2] = [
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
-        return Ok(vec![Figure::without_peer(
-            format!("skipped: {FOLDER_VARIABLE} is not set"),
-            "-",
-            0.0,
-        )]);
+        return Ok(vec![Figure::skipped(format!("{FOLDER_VARIABLE} is not set"))]);
     };
     let own = std::env::current_exe()?;
     let earlier = folder.join("gantry-benches");

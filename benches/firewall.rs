@@ -54,7 +54,7 @@ fn kernel_accepts_rules(dir: &Path) -> anyhow::Result<bool> {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     if !nix::unistd::geteuid().is_root() || !Path::new(NFT).exists() || !Path::new(SOCAT).exists() {
-        return Ok(vec![Figure::without_peer("skipped: needs root, nftables and socat", "-", 0.0)]);
+        return Ok(vec![Figure::skipped("it needs root, nftables and socat")]);
     }
     let dir = tempfile::tempdir()?;
     let mut label = "1,000 interfaces with anti-spoofing and rules";

@@ -30,8 +30,8 @@ const COMMANDS: [&str; 7] = [
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let Some(ganeti) = Ganeti::find()? else {
-        let text = format!("skipped: no Ganeti here, and {PREFIX_VARIABLE} does not lead to one");
-        return Ok(vec![Figure::without_peer(text, "-", 0.0)]);
+        let text = format!("there is no Ganeti here, and {PREFIX_VARIABLE} does not lead to one");
+        return Ok(vec![Figure::skipped(text)]);
     };
     block_on(async {
         let fixture = DaemonFixture::start().await?;

@@ -257,11 +257,7 @@ pub(crate) fn run_from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     if !Path::new(QEMU).exists() {
-        return Ok(vec![Figure::without_peer(
-            "skipped: the package qemu-system-x86 is missing",
-            "-",
-            0.0,
-        )]);
+        return Ok(vec![Figure::skipped("the package qemu-system-x86 is missing")]);
     }
     block_on(async {
         let cluster = GuestCluster(VoterCluster::start(3).await?);

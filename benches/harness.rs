@@ -50,6 +50,15 @@ pub enum Budget {
     Min(f64),
 }
 
+/// The size of the cluster in which a figure was measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterSize {
+    /// How many objects the cluster had.
+    pub count: usize,
+    /// What was counted, in the plural, such as "nodes".
+    pub objects: &'static str,
+}
+
 /// One measurement, shown as a row of the result table.
 #[derive(Clone, Debug)]
 pub struct Figure {
@@ -65,12 +74,30 @@ pub struct Figure {
     pub ratio: Option<f64>,
     /// The limit that the design sets.
     pub budget: Option<Budget>,
+    /// A benchmark's figures that have a size and the same label form a series, which is plotted.
+    pub size: Option<ClusterSize>,
+    /// Whether nothing was measured. The label then gives the reason.
+    pub is_skipped: bool,
 }
 
 impl Figure {
     /// Creates a figure that has no baseline.
     pub(crate) fn without_peer(label: impl Into<String>, unit: &'static str, ours: f64) -> Self {
-        Self { label: label.into(), unit, ours, peer: None, ratio: None, budget: None }
+        Self {
+            label: label.into(),
+            unit,
+            ours,
+            peer: None,
+            ratio: None,
+            budget: None,
+            size: None,
+            is_skipped: false,
+        }
+    }
+
+    /// Creates the placeholder for a benchmark, or a part of one, that cannot run on this machine.
+    pub(crate) fn skipped(reason: impl Into<String>) -> Self {
+        Self { is_skipped: true, ..Self::without_peer(reason, "-", f64::NAN) }
     }
 
     /// Creates a figure from paired samples: element `n` of both lists was measured in pass `n`.
@@ -103,7 +130,18 @@ impl Figure {
         }
     }
 
-    fn cells(&self) -> [String; 6] {
+    fn label_with_size(&self) -> String {
+        match self.size {
+            Some(size) => format!("{}, with {} {}", self.label, size.count, size.objects),
+            None => self.label.clone(),
+        }
+    }
+
+    /// Returns the label, the value, the peer, the ratio, the budget and whether it is met.
+    pub(crate) fn cells(&self) -> [String; 6] {
+        if self.is_skipped {
+            return [self.label.as_str(), "not run", "-", "-", "-", "-"].map(str::to_owned);
+        }
         let peer = self.peer.map_or("-".into(), |(name, value)| {
             format!("{name}: {} {}", format_number(value), self.unit)
         });
@@ -115,7 +153,7 @@ impl Figure {
             Some(Budget::Min(min)) => format!(">= {} {}", format_number(min), self.unit),
         };
         [
-            self.label.clone(),
+            self.label_with_size(),
             format!("{} {}", format_number(self.ours), self.unit),
             peer,
             self.ratio.map_or("-".into(), |ratio| format!("{ratio:.2}x")),
@@ -130,12 +168,13 @@ impl Figure {
 
     fn to_json(&self) -> Value {
         json!({
-            "what": self.label,
+            "what": self.label_with_size(),
             "unit": self.unit,
             "ours": self.ours,
             "peer": self.peer.map(|(name, value)| json!({ "name": name, "value": value })),
             "ratio": self.ratio,
             "met": self.is_met(),
+            "skipped": self.is_skipped,
         })
     }
 }

@@ -43,7 +43,7 @@ mod voters;
 mod voters_fixture;
 
 pub use child::serve;
-pub use harness::{Benchmark, Budget, Figure, Options, Report};
+pub use harness::{Benchmark, Budget, ClusterSize, Figure, Options, Report};
 
 /// All benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[

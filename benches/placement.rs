@@ -235,7 +235,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         ]
         .concat()
     } else {
-        vec![Figure::without_peer("skipped: the package ganeti-htools is not installed", "-", 0.0)]
+        vec![Figure::skipped("the package ganeti-htools is not installed")]
     };
     figures.extend(fixture.measure_large_clusters(options)?);
     Ok(figures)
