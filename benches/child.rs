@@ -45,6 +45,19 @@ pub(crate) fn command(program: &Path) -> Command {
     Command::new(program)
 }
 
+/// Runs a program to its end, and returns its standard output. Fails unless it succeeds.
+pub(crate) fn read_stdout(command: &mut Command) -> anyhow::Result<String> {
+    // Some commands have a thousand arguments, and the first ones identify them.
+    let words = std::iter::once(command.get_program()).chain(command.get_args().take(2));
+    let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
+    let name = words.join(" ");
+    let output = command.output().with_context(|| format!("run {name}"))?;
+    if !output.status.success() {
+        bail!("{name} failed: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(String::from_utf8(output.stdout)?)
+}
+
 /// A peer process, which is killed on drop.
 pub(crate) struct PeerProcess {
     child: Child,

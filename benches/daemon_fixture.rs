@@ -27,6 +27,8 @@ use crate::timed_jobs::{time_many_jobs_ms, time_one_job_ms};
 pub(crate) const NODE: &str = "node1.bench";
 /// Environment variable that sets the state's parent directory, and thus the disk to measure.
 const DIR_VARIABLE: &str = "GANTRY_BENCH_DIR";
+/// Environment variable that names an earlier `gantry` program to compare with.
+const BASELINE_VARIABLE: &str = "GANTRY_BENCH_BASELINE";
 /// How long a daemon may take to start, even on a slow disk.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval for checking whether the daemon has started.
@@ -158,6 +160,11 @@ pub(crate) fn gantry_binary() -> anyhow::Result<PathBuf> {
         bail!("{} is missing: cargo build --release -p gantry", binary.display());
     }
     Ok(binary)
+}
+
+/// The path of the earlier `gantry` program to compare with, if there is one.
+pub(crate) fn baseline_binary() -> Option<PathBuf> {
+    std::env::var_os(BASELINE_VARIABLE).map(PathBuf::from)
 }
 
 /// Creates a temporary directory on the disk to measure.

@@ -10,6 +10,7 @@ mod backups;
 mod child;
 mod clone;
 mod config_write;
+mod control_plane;
 mod daemon_fixture;
 mod disk_copy;
 mod earlier;
@@ -39,6 +40,7 @@ mod submitters;
 mod takeover;
 mod timed_jobs;
 mod udp_peer;
+mod virtual_cluster;
 mod voters;
 mod voters_fixture;
 
@@ -47,6 +49,7 @@ pub use harness::{Benchmark, Budget, ClusterSize, Figure, Options, Report};
 
 /// All benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[
+    Benchmark { name: "control_plane", run: control_plane::run },
     Benchmark { name: "local_tell", run: local_tell::run },
     Benchmark { name: "local_ask", run: local_ask::run },
     Benchmark { name: "idle_actor", run: idle_actor::run },

@@ -1,7 +1,7 @@
 //! Measures how fast guests start and stop, and what a hanging storage backend adds to a start.
 //!
 //! It uses real daemons, `file` disks and the fake hypervisor, so the figures contain only Gantry's
-//! own work. [`BASELINE_VARIABLE`] names an earlier `gantry` program to compare the rates with.
+//! own work. The rates are compared with those of the baseline program, if there is one.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,12 +11,13 @@ use gantry_client::Client;
 use nix::sys::stat::Mode;
 use tokio::time::Instant;
 
-use crate::daemon_fixture::{block_on, gantry_binary, instance_name, shutdown_op, startup_op};
+use crate::daemon_fixture::{
+    baseline_binary, block_on, gantry_binary, instance_name, shutdown_op, startup_op,
+};
 use crate::harness::{Budget, Figure, Options, median};
 use crate::timed_jobs::time_one_job_ms;
 use crate::voters_fixture::VoterCluster;
 
-const BASELINE_VARIABLE: &str = "GANTRY_BENCH_BASELINE";
 const N_INSTANCES: usize = 40;
 
 /// The rate must not fall. This leaves room for the difference between two runs of one program.
@@ -64,8 +65,8 @@ fn measure_one_rate(cluster: &VoterCluster, n_instances: usize) -> anyhow::Resul
 async fn measure_rate(options: &Options) -> anyhow::Result<Figure> {
     let n_instances = options.repeats(N_INSTANCES);
     let cluster = start_cluster(gantry_binary()?, n_instances).await?;
-    let baseline = match std::env::var_os(BASELINE_VARIABLE) {
-        Some(binary) => Some(start_cluster(binary.into(), n_instances).await?),
+    let baseline = match baseline_binary() {
+        Some(binary) => Some(start_cluster(binary, n_instances).await?),
         None => None,
     };
     let mut ours = Vec::new();

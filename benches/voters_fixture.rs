@@ -124,6 +124,10 @@ impl VoterCluster {
     pub(crate) async fn restart(&mut self, number: usize) -> anyhow::Result<()> {
         self.spawn_daemon(number)?;
         self.wait_until_started(number).await?;
+        if self.binary != gantry_binary()? {
+            // An earlier program may not understand our client.
+            return self.run_gantry(number, &["node", "list"]).map(drop);
+        }
         self.connect_to(number).await.map(drop)
     }
 
