@@ -23,7 +23,7 @@ use crate::daemon_fixture::block_on;
 use crate::harness::{Budget, Figure, Options};
 use crate::voters_fixture::VoterCluster;
 
-const QEMU: &str = "/usr/bin/qemu-system-x86_64";
+pub(crate) const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 pub(crate) const IMAGE: &[u8] = include_bytes!("../hv/guest/tiny.img");
 const N_GUESTS: usize = 200;
 
@@ -58,7 +58,7 @@ impl GuestCluster {
 }
 
 /// A QEMU process started without Gantry. It is killed on drop.
-struct PlainQemu(Child);
+pub(crate) struct PlainQemu(pub(crate) Child);
 
 impl PlainQemu {
     fn start(disk: &Path, extra_args: &[&str]) -> anyhow::Result<Self> {
@@ -104,6 +104,12 @@ impl Monitor {
         monitor.send("qmp_capabilities", json!({})).await?;
         monitor.wait_for(|message| message.get("return").is_some()).await?;
         Ok(monitor)
+    }
+
+    /// Returns the pid of the QEMU at the other end.
+    pub(crate) fn pid(&self) -> anyhow::Result<u32> {
+        let pid = self.0.get_ref().peer_cred()?.pid().context("the monitor has no pid")?;
+        Ok(pid.try_into()?)
     }
 
     pub(crate) async fn send(&mut self, command: &str, arguments: Value) -> anyhow::Result<()> {

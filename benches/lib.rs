@@ -29,6 +29,7 @@ mod local_ask;
 mod local_fixture;
 mod local_tell;
 mod locks_1000;
+mod migration;
 mod placement;
 mod quinn_peer;
 mod remote_ask;
@@ -69,6 +70,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "clone", run: clone::run },
     Benchmark { name: "firewall", run: firewall::run },
     Benchmark { name: "guests", run: guests::run },
+    Benchmark { name: "migration", run: migration::run },
     Benchmark { name: "start_stop", run: start_stop::run },
     Benchmark { name: "backups", run: backups::run },
     Benchmark { name: "from_image", run: guests::run_from_image },
