@@ -20,6 +20,8 @@ const CPU_MS_MAX: f64 = 200.0;
 const DEFAULT_CHANGE_MS_MAX: f64 = 20.0;
 /// The allowed slowdown. As in `config_write`, it matches the noise between two identical runs.
 const GROWTH_MAX: f64 = 1.25;
+/// The allowed slowdown of a change of one instance.
+const CHANGE_GROWTH_MAX: f64 = 1.2;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
@@ -80,17 +82,17 @@ async fn measure_writes(
         }
     }
     let [empty_medians, large_medians] = &medians;
-    let figure = |index: usize, label: String| {
+    let figure = |index: usize, label: String, growth_max: f64| {
         let peer = ("with 1 instance", empty_medians[index].as_slice());
         Figure::from_passes(label, "ms", &large_medians[index], peer)
-            .with_budget(Budget::RatioMax(GROWTH_MAX))
+            .with_budget(Budget::RatioMax(growth_max))
     };
     let [empty_p99, large_p99] = change_samples.map(|changes| percentile(&changes, 99));
     Ok(vec![
-        figure(0, format!("configuration change at {n}, p50")),
+        figure(0, format!("configuration change at {n}, p50"), CHANGE_GROWTH_MAX),
         Figure::without_peer(format!("configuration change at {n}, p99"), "ms", large_p99),
         Figure::without_peer("configuration change at 1, p99", "ms", empty_p99),
-        figure(1, format!("no-op job at {n}, p50")),
+        figure(1, format!("no-op job at {n}, p50"), GROWTH_MAX),
     ])
 }
 
