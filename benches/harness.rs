@@ -119,6 +119,11 @@ impl Figure {
         Self { budget: Some(budget), ..self }
     }
 
+    /// Makes the figure a point of the series with its label, which must not mention the size.
+    pub(crate) fn at_size(self, count: usize, objects: &'static str) -> Self {
+        Self { size: Some(ClusterSize { count, objects }), ..self }
+    }
+
     /// Returns whether the figure meets its budget, or `None` if it has no budget.
     #[must_use]
     pub fn is_met(&self) -> Option<bool> {

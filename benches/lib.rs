@@ -19,6 +19,7 @@ mod firewall;
 mod fsync_floor;
 mod ganeti;
 mod generated_cluster;
+mod growth;
 mod guests;
 mod harness;
 mod idle_actor;
@@ -66,6 +67,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "steady", run: steady::run },
     Benchmark { name: "large", run: large::run },
     Benchmark { name: "scale", run: scale::run },
+    Benchmark { name: "growth", run: growth::run },
     Benchmark { name: "disk_copy", run: disk_copy::run },
     Benchmark { name: "clone", run: clone::run },
     Benchmark { name: "firewall", run: firewall::run },

@@ -54,7 +54,7 @@ impl VirtualCluster {
     }
 
     /// Runs a command on the first node, and returns its output.
-    pub(crate) fn run(&self, args: &[impl AsRef<OsStr>]) -> anyhow::Result<String> {
+    fn run(&self, args: &[impl AsRef<OsStr>]) -> anyhow::Result<String> {
         self.run_on(1, args)
     }
 
@@ -154,7 +154,7 @@ impl VirtualCluster {
     }
 
     /// Returns the CPU time that all daemons have used.
-    pub(crate) fn cpu_ms(&self) -> anyhow::Result<f64> {
+    fn cpu_ms(&self) -> anyhow::Result<f64> {
         let mut total_us = 0.0;
         for number in NODES {
             total_us += cpu_us(self.find_daemon(number)?)?;
