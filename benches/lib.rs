@@ -4,7 +4,7 @@
 //! short interleaved passes, so that machine load and clock drift affect both alike. The result is
 //! the median of the per-pass ratios. The programs under test are taken from the directory of the
 //! harness binary. The benchmarks do not check correctness, and report only medians and
-//! percentiles. `RESULTS.md` holds the latest figures.
+//! percentiles. `README.md` says how `RESULTS.md` is generated from them.
 
 mod backups;
 mod child;
@@ -35,6 +35,7 @@ mod placement;
 mod quinn_peer;
 mod remote_ask;
 mod scale;
+mod results;
 mod snapshot;
 mod start_stop;
 mod steady;
@@ -48,6 +49,7 @@ mod voters_fixture;
 
 pub use child::serve;
 pub use harness::{Benchmark, Budget, ClusterSize, Figure, Options, Report};
+pub use results::{ResultsDir, RunRecord};
 
 /// All benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[

@@ -1,23 +1,31 @@
-//! The benchmark runner: `gantry-benches [benchmark ...] [--passes N] [--quick] [--json]`.
+//! The benchmark runner, whose arguments `README.md` describes.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use gantry_benches::{BENCHMARKS, Benchmark, Options, Report, serve};
+use gantry_benches::{BENCHMARKS, Benchmark, Options, Report, ResultsDir, RunRecord, serve};
 
 /// The first argument with which the harness runs itself as a child process.
 const SERVE: &str = "serve";
+/// The directory of `RESULTS.md`, relative to the root of the repository.
+const RESULTS_DIR: &str = "benches";
 
 struct Invocation {
     benchmarks: Vec<&'static Benchmark>,
     options: Options,
     json: bool,
+    /// Whether the run replaces `RESULTS.md`.
+    write: bool,
 }
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let result = match args.split_first() {
         Some((first, rest)) if first == SERVE => serve(rest),
+        Some((first, [])) if first == "--render" => {
+            ResultsDir::open(Path::new(RESULTS_DIR)).and_then(|dir| render(&dir))
+        }
         _ => parse(&args).and_then(|invocation| measure(&invocation)),
     };
     match result {
@@ -33,13 +41,19 @@ fn fail(error: &anyhow::Error) -> ExitCode {
 }
 
 fn parse(args: &[String]) -> anyhow::Result<Invocation> {
-    let mut invocation =
-        Invocation { benchmarks: Vec::new(), options: Options::default(), json: false };
+    let mut invocation = Invocation {
+        benchmarks: Vec::new(),
+        options: Options::default(),
+        json: false,
+        write: false,
+    };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--quick" => invocation.options.quick = true,
             "--json" => invocation.json = true,
+            "--write" => invocation.write = true,
+            "--render" => bail!("--render cannot be combined with other arguments"),
             "--passes" => {
                 let n = args.next().context("--passes needs a number")?;
                 let n = n.parse().with_context(|| format!("--passes {n}"))?;
@@ -68,10 +82,17 @@ fn parse(args: &[String]) -> anyhow::Result<Invocation> {
 fn measure(invocation: &Invocation) -> anyhow::Result<()> {
     let mut outcome = Ok(());
     let mut report = Report::begin()?;
+    let mut recording = None;
+    if invocation.write {
+        let dir = ResultsDir::open(Path::new(RESULTS_DIR))?;
+        recording = Some((dir, RunRecord::begin(&invocation.options)?));
+    }
     for benchmark in &invocation.benchmarks {
-        let result = (benchmark.run)(&invocation.options)
-            .with_context(|| format!("question {}", benchmark.name));
-        match result {
+        let result = (benchmark.run)(&invocation.options);
+        if let Some((_, record)) = &mut recording {
+            record.set_outcome(benchmark.name, &result);
+        }
+        match result.with_context(|| format!("question {}", benchmark.name)) {
             Ok(figures) => {
                 if !invocation.json {
                     print!("{}", Report::format_table(benchmark.name, &figures));
@@ -90,5 +111,18 @@ fn measure(invocation: &Invocation) -> anyhow::Result<()> {
     } else {
         println!("{}", report.format_load());
     }
+    if let Some((dir, mut record)) = recording {
+        record.add_condition(format!("Average {}.", report.format_load()));
+        dir.store(&record)?;
+        render(&dir)?;
+    }
     outcome.context("not every question was answered")
+}
+
+#[expect(clippy::print_stderr, reason = "the author of the notes must see what is missing")]
+fn render(dir: &ResultsDir) -> anyhow::Result<()> {
+    for warning in dir.render()? {
+        eprintln!("gantry-benches: warning: {warning}");
+    }
+    Ok(())
 }

@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "it must build without the rest of the workspace")]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "it reports to a terminal")]
 
+mod bench;
 mod build;
 mod check;
 mod embedding;
@@ -15,8 +16,6 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Parser;
-
-use crate::process::{command, run};
 
 /// Build, try and check Gantry
 #[derive(Parser)]
@@ -41,8 +40,11 @@ enum Task {
     /// KEEP=1 leaves the machines running. GANTRY_LAB_PROGRAM names another build to test.
     Lab(lab::Args),
     /// Build a release, and run the benchmarks
+    ///
+    /// --write also builds the baseline commit, and regenerates benches/RESULTS.md from the run.
+    /// --render regenerates it from the last such run, with the current notes.
     Bench {
-        /// Benchmarks to run, and --quick, --passes N or --json
+        /// Benchmarks to run, and --quick, --passes N, --json, --write or --render
         #[arg(allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -78,10 +80,7 @@ fn run_task(task: Task) -> Result<()> {
         Task::Check { steps } if steps.is_empty() => check::run_all(),
         Task::Check { steps } => check::run_steps(&steps),
         Task::Lab(args) => lab::run_lab(&args),
-        Task::Bench { arguments } => {
-            build::build_release("gantry")?;
-            run(command(build::build_release("gantry-benches")?).args(arguments))
-        }
+        Task::Bench { arguments } => bench::run_benchmarks(&arguments),
         Task::Embedding => embedding::run_example(),
         Task::Web => build::build_web(),
         Task::Package => build::build_package(&build::build_release("gantry")?),

@@ -1,0 +1,47 @@
+//! Builds what the benchmarks need, and runs them.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+
+use crate::build::build_release;
+use crate::process::{command, command_line, run, target_dir};
+
+/// The targets of the benchmark `control_plane` are ratios to this commit.
+const BASELINE_COMMIT: &str = "e243848c";
+const BASELINE_VARIABLE: &str = "GANTRY_BENCH_BASELINE";
+
+pub(crate) fn run_benchmarks(arguments: &[String]) -> Result<()> {
+    let has_option = |option: &str| arguments.iter().any(|argument| argument == option);
+    let mut harness = command(build_release("gantry-benches")?);
+    if !has_option("--render") {
+        build_release("gantry")?;
+    }
+    if has_option("--write") && std::env::var_os(BASELINE_VARIABLE).is_none() {
+        harness.env(BASELINE_VARIABLE, build_baseline()?);
+    }
+    run(harness.args(arguments))
+}
+
+/// Builds a release of the baseline commit, unless an earlier call has done so.
+fn build_baseline() -> Result<PathBuf> {
+    let dir = target_dir().join("baseline").join(BASELINE_COMMIT);
+    let program = dir.join("gantry");
+    if program.exists() {
+        return Ok(program);
+    }
+    let source = dir.join("source");
+    let archive = source.join("source.tar");
+    fs::create_dir_all(&source).with_context(|| format!("cannot create {}", source.display()))?;
+    run(command_line("git archive --output").arg(&archive).arg(BASELINE_COMMIT))
+        .context("cannot get the baseline commit; a shallow clone needs `git fetch --unshallow`")?;
+    run(command_line("tar -xf").arg(&archive).current_dir(&source))?;
+    // In our own target directory, this build would replace the program under test.
+    let mut cargo = command_line("cargo build --locked --release --package gantry");
+    run(cargo.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
+    fs::rename(source.join("target/release/gantry"), &program)
+        .context("cannot keep the baseline program")?;
+    fs::remove_dir_all(&source).context("cannot remove the baseline's build")?;
+    Ok(program)
+}
