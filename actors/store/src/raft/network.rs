@@ -26,8 +26,8 @@ use tokio::time::Instant;
 
 use super::commit_notices;
 use super::convert;
-use super::state_machine::PublishedState;
 use super::election_backoff::ElectionBackoff;
+use super::state_machine::PublishedState;
 use super::types::{Config, Snapshot, Vote};
 use crate::config::{
     APPEND_TIMEOUT, DELIVERY_TIMEOUT, HEARTBEAT_REPLY_TIMEOUT, RaftTransport, SNAPSHOT_CHUNK_BYTES,
