@@ -128,6 +128,9 @@ pub(super) fn check(
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
     // A guest that is still waiting for its memory has never run.
     let target_is_waiting = newer.is_some_and(|report| report.state == GuestState::Arriving);
+    // One that an earlier migration has left says nothing about the target of the last one.
+    let is_last_target_waiting =
+        target_is_waiting && newer.is_some_and(|report| report.epoch >= instance.last_epoch());
     let is_leaving = |report: &GuestReport| report.state == GuestState::Leaving;
     // After the switch to post-copy there is no way back.
     let awaits_resume = target_is_waiting && current.is_some_and(is_leaving);
@@ -142,7 +145,7 @@ pub(super) fn check(
         (Some(moved), _) => (target, source.as_ref(), moved.epoch, on_source),
         (None, Some(current))
             if is_leaving(current)
-                || (current.state == GuestState::Moved && !target_is_waiting) =>
+                || (current.state == GuestState::Moved && !is_last_target_waiting) =>
         {
             return refuse(
                 "The memory of the instance has moved to the other node, where it may have run \

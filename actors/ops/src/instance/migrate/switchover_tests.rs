@@ -1,5 +1,7 @@
 //! Tests of which migrations switch over directly, and of their cleanup.
 
+use gantry_model::config::OpenMigration;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{InstanceCreate, InstanceMigrate, OpCode};
 use gantry_model::params::MigrationMode;
@@ -67,4 +69,27 @@ fn a_cleanup_does_not_resume_the_source_if_the_signal_overtakes_it() {
     fixture.execute(&planned[0].action).expect_err("the guest has run");
     fixture.run(cleanup());
     assert_eq!(fixture.instance().primary, node_id(3));
+}
+
+/// Executes a migration to node 3 up to the step whose name begins with `next_step`.
+fn migrate_until(fixture: &mut Fixture, next_step: &str) {
+    let steps = steps_of(fixture, to_node3());
+    for step in steps.iter().take_while(|step| !step.name.starts_with(next_step)) {
+        fixture.execute(&step.action).expect("done");
+    }
+}
+
+#[test]
+fn a_guest_that_an_earlier_migration_left_waiting_does_not_let_the_source_resume() {
+    let mut fixture = with_diskless();
+    migrate_until(&mut fixture, "resume instance");
+    // The same reports result if node 3 never got the memory, and a later migration to node 1 did.
+    let epoch = fixture.instance().last_epoch().next();
+    let later = OpenMigration { epoch, target: node_id(1), paused: false, abandoned: false };
+    let instance = fixture.instance().uuid;
+    let change = InstanceChange::BeginMigration(later);
+    let delta = ConfigDelta::InstanceChange { instance, expected: None, change };
+    fixture.apply_config(&[delta]).expect("the epoch is free");
+    let (_, text) = fixture.check_error(InstanceMigrate { cleanup: true, ..to_node3() });
+    assert!(text.contains("where it may have run"), "{text}");
 }
