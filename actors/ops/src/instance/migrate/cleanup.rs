@@ -169,12 +169,16 @@ pub(super) fn check(
     let is_needed =
         leftover.is_some_and(|leftover| is_leaving(leftover) || may_be_needed(leftover));
     let is_paused = moved.is_none() && current.is_some_and(|current| !is_running(&current));
-    // The signal of a direct switchover may arrive after the nodes have answered.
+    let may_resume = current.is_some_and(|current| {
+        matches!(current.state, GuestState::Paused | GuestState::Moved | GuestState::Arriving)
+    });
+    // The signal of a direct switchover may arrive after the nodes have answered. A target that has
+    // rebooted never gives the proof, so it is only asked if the proof is needed.
     let needs_proof = switchover::is_possible(instance)
         && moved.is_none()
         && !target.offline
-        && (target_is_waiting || is_paused);
-    let open = instance.open_migration.filter(|open| open.target == target.uuid);
+        && (target_is_waiting || may_resume);
+    let open = instance.unfinished_migration().filter(|open| open.target == target.uuid);
     let incoming_epoch = newer.map(|report| report.epoch).or(open.map(|open| open.epoch));
     let discarded_epoch = incoming_epoch.filter(|_| needs_proof);
     let leftover_epoch = leftover.map(|report| report.epoch);

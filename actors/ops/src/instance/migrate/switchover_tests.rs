@@ -93,3 +93,24 @@ fn a_guest_that_an_earlier_migration_left_waiting_does_not_let_the_source_resume
     let (_, text) = fixture.check_error(InstanceMigrate { cleanup: true, ..to_node3() });
     assert!(text.contains("where it may have run"), "{text}");
 }
+
+#[test]
+fn a_cleanup_asks_a_rebooted_target_for_proof_only_if_the_migration_may_hold_the_guest() {
+    let cleanup = || InstanceMigrate { cleanup: true, ..to_node3() };
+    let asks_for_proof = |fixture: &Fixture, state: GuestState| {
+        let mut fixture = fixture.clone();
+        for guest in fixture.nodes.guests.values_mut() {
+            guest.state = state;
+        }
+        steps_of(&fixture, cleanup()).iter().any(|step| step.name.starts_with("discard"))
+    };
+    let mut fixture = with_diskless();
+    migrate_until(&mut fixture, "move instance");
+    fixture.nodes.lose_power(node_id(3));
+    assert!(asks_for_proof(&fixture, GuestState::Paused));
+    assert!(!asks_for_proof(&fixture, GuestState::IoError));
+    assert!(!asks_for_proof(&fixture, GuestState::Suspended));
+
+    fixture.run(cleanup());
+    assert!(!asks_for_proof(&fixture, GuestState::Paused));
+}
