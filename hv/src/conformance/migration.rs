@@ -47,6 +47,7 @@ macro_rules! migration_conformance_tests {
             a_lost_migration_is_resolved
             a_guest_that_was_taken_over_is_never_discarded
             a_discarded_guest_is_never_taken_over
+            a_guest_without_its_memory_is_never_taken_over
         }
     };
 }
@@ -282,5 +283,19 @@ pub async fn a_discarded_guest_is_never_taken_over(pair: &mut dyn MigrationFixtu
     }
     live_migration(&guest.source).resume(instance, guest.source_epoch()).await.expect("resumed");
     assert_eq!(guest.query_states().await, [RUNNING, None]);
+    guest.clean_up().await;
+}
+
+/// An early signal changes nothing, because the source may still execute.
+pub async fn a_guest_without_its_memory_is_never_taken_over(pair: &mut dyn MigrationFixture) {
+    let [_, target] = pair.hypervisors();
+    let Some(switchover) = live_migration(&target).direct_switchover() else { return };
+    let guest = start_and_accept(pair).await;
+    let instance = guest.instance();
+    let epoch = guest.spec.epoch;
+    switchover.permit(instance, epoch).await.expect("permitted");
+    switchover.take_over(instance, epoch).await.expect("ignored");
+    assert_eq!(guest.query_states().await, [RUNNING, ARRIVING]);
+    switchover.discard(instance, epoch).await.expect("it has never run");
     guest.clean_up().await;
 }

@@ -186,7 +186,8 @@ pub trait DirectSwitchover: Send + Sync {
 
     /// Lets the prepared guest of this epoch execute. Call it only after
     /// [`LiveMigration::migrate`] has succeeded with [`MigrationLimits::direct_switchover`]. Does
-    /// nothing unless the guest is still incoming: it may since have been paused or sent on.
+    /// nothing unless the guest is still incoming: it may since have been paused or sent on. Also
+    /// does nothing before its memory has arrived.
     ///
     /// # Errors
     /// Fails if the guest cannot execute. [`LiveMigration::resume`] then tries again.

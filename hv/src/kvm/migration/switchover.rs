@@ -11,7 +11,7 @@ use super::set_capabilities;
 use crate::contract::migration::DirectSwitchover;
 use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::qmp::machine::Cont;
+use crate::kvm::qmp::machine::{Cont, QueryStatus, RunState};
 use crate::kvm::qmp::migration::Capability;
 use crate::kvm::run_dir::RunDir;
 
@@ -44,7 +44,13 @@ impl KvmHypervisor {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         let Some(guest) = self.refresh_slot(&dir, &mut slot).await? else { return Ok(()) };
-        if guest.record().spec.epoch == epoch && self.in_run_dir(&dir, RunDir::use_permit).await? {
+        // Before the guest is loaded, `cont` would make it start when the last byte arrives.
+        if guest.record().spec.epoch != epoch
+            || guest.execute(QueryStatus).await?.status == RunState::Inmigrate
+        {
+            return Ok(());
+        }
+        if self.in_run_dir(&dir, RunDir::use_permit).await? {
             guest.execute(Cont).await?;
         }
         Ok(())
