@@ -9,7 +9,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::{ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN};
+use crate::config::ELECTION_TIMEOUT_MAX;
+
+/// The shortest silence that counts as a pause: one whole lease. With a lower value, a single lost
+/// or late heartbeat slows the next takeover; with a higher one, an election may come first.
+const PAUSE_MIN: Duration = ELECTION_TIMEOUT_MAX;
 
 /// A leader counts as dead after this many times its longest recent pause. A lower value deposes a
 /// leader whose pauses grow; a higher one extends the timeout after ordinary jitter.
@@ -48,7 +52,7 @@ impl ElectionBackoff {
         }
         if term == self.term
             && let Some(last) = self.last_contact
-            && (ELECTION_TIMEOUT_MIN..=WAIT_MAX).contains(&(now - last))
+            && (PAUSE_MIN..=WAIT_MAX).contains(&(now - last))
         {
             self.pauses.retain(|(end, _)| now - *end < PAUSE_MEMORY);
             self.pauses.push_back((now, now - last));
@@ -89,6 +93,7 @@ impl ElectionBackoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::HEARTBEAT_INTERVAL;
 
     /// How many milliseconds the member waits after its last contact, in steps of 100.
     fn wait_ms(backoff: &ElectionBackoff) -> u64 {
@@ -117,6 +122,12 @@ mod tests {
     #[test]
     fn heartbeats_takeovers_and_outages_do_not_slow_the_next_takeover() {
         assert_eq!(wait_ms_after(&[(1, 0), (1, 100), (2, 1_300), (2, 20_000)]), 0);
+    }
+
+    #[test]
+    fn one_lost_heartbeat_does_not_slow_the_next_takeover() {
+        let gap_ms = 2 * HEARTBEAT_INTERVAL.as_millis() as u64;
+        assert_eq!(wait_ms_after(&[(1, 0), (1, gap_ms + 50)]), 0);
     }
 
     #[test]
