@@ -1,8 +1,8 @@
 //! Derives the free memory of a node with many guests from a recent measurement.
 //!
 //! A measurement reads a file in /proc for each guest, and every start needs one. But all memory
-//! that a guest may use counts as taken, so within a short time the free memory changes only by
-//! what guests have been given or have returned.
+//! that a guest may use counts as taken, so within a short time the free memory falls only by
+//! what guests have been given. What they return is always measured.
 
 use std::time::Duration;
 
@@ -44,20 +44,15 @@ impl LastMeasurement {
             return None;
         }
         let mut taken_mib = 0;
-        let mut returned_mib = 0;
         for instance in guests.changed_since(&self.guests) {
-            let guest = guests.get(instance);
-            // Such a guest counts with what it still occupies, which must be measured.
-            if guest.is_some_and(|guest| guest.state == GuestState::Shutdown) {
-                return None;
-            }
-            let memory = guest.map(|guest| guest.memory);
-            taken_mib += memory.unwrap_or_default().0;
-            returned_mib += self.info.memory_guests.get(instance).unwrap_or_default().0;
-            self.info.memory_guests.set(instance, memory);
+            // A guest that ends or shrinks may free less than its size, because its pages may be
+            // shared or in swap. One that has shut down counts with what it still occupies.
+            let guest = guests.get(instance).filter(|guest| guest.state != GuestState::Shutdown)?;
+            let counted = self.info.memory_guests.get(instance).unwrap_or_default();
+            taken_mib += guest.memory.0.checked_sub(counted.0)?;
+            self.info.memory_guests.set(instance, Some(guest.memory));
         }
-        self.info.memory_free.0 =
-            (self.info.memory_free.0 + returned_mib).saturating_sub(taken_mib);
+        self.info.memory_free.0 = self.info.memory_free.0.saturating_sub(taken_mib);
         self.guests = guests.clone();
         Some(self)
     }
@@ -98,13 +93,24 @@ mod tests {
     }
 
     #[test]
-    fn guests_that_start_stop_or_shrink_change_the_free_memory() {
+    fn guests_that_start_or_grow_reduce_the_free_memory() {
         let last = measured(1_000);
         let now = last.began;
-        let guests: KnownGuests = [guest(2, 60), guest(3, 500)].into_iter().collect();
+        let guests: KnownGuests =
+            [guest(1, 100), guest(2, 160), guest(3, 300)].into_iter().collect();
         let info = last.update(&guests, MiB(0), now).expect("reused").info;
         assert_eq!(info.memory_free, MiB(640));
         assert_eq!(info.memory_guests.total(), MiB(560));
+    }
+
+    #[test]
+    fn memory_that_a_guest_returns_is_not_free_until_it_is_measured() {
+        for guests in [vec![guest(1, 100)], vec![guest(1, 100), guest(2, 60)]] {
+            let last = measured(1_000);
+            let now = last.began;
+            let guests: KnownGuests = guests.into_iter().collect();
+            assert!(last.update(&guests, MiB(0), now).is_none());
+        }
     }
 
     #[test]
@@ -113,7 +119,7 @@ mod tests {
             let last = measured(free_mib);
             let now = last.began + age;
             let guests: KnownGuests =
-                [GuestReport { state, ..guest(1, 100) }].into_iter().collect();
+                [GuestReport { state, ..guest(1, 100) }, guest(2, 100)].into_iter().collect();
             last.update(&guests, MiB(huge_free_mib), now).is_some()
         };
         assert!(is_reused(1, GuestState::Running, 0, Duration::ZERO));
