@@ -33,8 +33,18 @@ impl GuestMemoryCache {
     }
 
     /// Completes the answers to such queries, and remembers the new table.
-    pub(super) fn restore(&self, node: NodeUuid, base: &MemoryTable, facts: &mut [Fact]) {
-        for fact in facts {
+    pub(super) fn restore(
+        &self,
+        node: NodeUuid,
+        base: &MemoryTable,
+        queries: &[FactQuery],
+        facts: &mut [Fact],
+    ) {
+        for (query, fact) in queries.iter().zip(facts) {
+            // A few bytes of changes can become a large table, so only requested ones are applied.
+            if !matches!(query, FactQuery::NodeSince { .. }) {
+                continue;
+            }
             let Fact::Node(info) = fact else { continue };
             if info.restore_memory_guests(base) {
                 self.0.lock().insert(node, Arc::new(info.memory_guests.clone()));
@@ -43,5 +53,30 @@ impl GuestMemoryCache {
                 *fact = Fact::No { reason: "its list of the memory of guests is invalid".into() };
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::ids::InstanceUuid;
+    use gantry_model::rpc::report::NodeInfo;
+    use gantry_model::units::MiB;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn answers_that_were_not_requested_are_not_expanded() {
+        let base: MemoryTable =
+            (0..10).map(|number| (InstanceUuid(Uuid::from_u128(number)), MiB(4))).collect();
+        let whole = NodeInfo { memory_guests: base.clone(), ..NodeInfo::default() };
+        let mut reduced = whole.clone();
+        reduced.reduce_memory_guests(&base);
+        let reduced = Fact::Node(reduced);
+        let since = FactQuery::NodeSince { base: base.fingerprint(), with_storage: false };
+        let queries = [since, FactQuery::BootId];
+        let mut facts = vec![reduced.clone(); 3];
+        GuestMemoryCache::default().restore(NodeUuid(Uuid::nil()), &base, &queries, &mut facts);
+        assert_eq!(facts, [Fact::Node(whole), reduced.clone(), reduced]);
     }
 }

@@ -156,7 +156,7 @@ pub(crate) async fn gather_facts(
                 answer = ask().await;
             }
             if let Ok(Ok(facts)) = &mut answer {
-                context.guest_memory.restore(node, &base, facts);
+                context.guest_memory.restore(node, &base, &opened, facts);
             }
             (node, queries, answer)
         }
