@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use super::ClusterActor;
 use super::query_pool::is_read_only;
 use crate::context::MasterContext;
-use crate::fan_out::join_limited;
+use crate::fan_out::join_limited_notifying;
 use crate::job::gather_facts;
 
 /// How often to poll for changes. A longer interval makes "first seen" less exact.
@@ -55,6 +55,10 @@ const SUSPECT_AGE_FOR_READERS: Millis = Millis(10_000);
 
 /// How long a health check waits for nodes to respond. After that it uses their previous results.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long [`EXAMINE_TIMEOUT`] is postponed while nodes wait for their turn. With a lower value,
+/// nodes that hang make healthy ones overdue; with a higher one, the client's request times out.
+const TURN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long a health check waits for a compute thread.
 const COMPUTE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -209,6 +213,7 @@ impl HealthCheckRun {
         let context = context.clone();
         let health = Arc::clone(health);
         let (send, begun) = tokio::sync::oneshot::channel();
+        let (send_started, all_started) = tokio::sync::oneshot::channel();
         // The actor owns this task, so that late results are kept even if the caller stops waiting.
         let _sent = self.actor.act(move |_, ctx| {
             let mut due = due;
@@ -219,11 +224,13 @@ impl HealthCheckRun {
                     examine_node(&context, &health, &before, &work, node, request)
                 };
                 let examinations: Vec<_> = due.into_iter().map(examine).collect();
-                join_limited(examinations).await;
+                join_limited_notifying(examinations, send_started).await;
             };
             ctx.spawn_then(examining, |_, (), _| {});
         });
         let _gone = begun.await;
+        // The time that a node waits for its turn must not count against it.
+        drop(tokio::time::timeout(TURN_TIMEOUT, all_started).await);
         let done = in_flight.wait_for(|in_flight| in_flight.is_disjoint(&pending));
         drop(tokio::time::timeout(EXAMINE_TIMEOUT, done).await);
         pending.retain(|node| in_flight.borrow().contains(node));
