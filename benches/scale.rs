@@ -1,8 +1,9 @@
 //! Checks that a cluster of 300 daemons and 20,000 running fake guests keeps its master in storms.
 //!
 //! It runs `verify --live`, restarts all regular nodes at once, and kills the master. It fails if
-//! the master changes at any other time, or if a guest is missing. `GANTRY_BENCH_NODES` and
-//! `GANTRY_BENCH_INSTANCES` select another size.
+//! the master changes at any other time, or if a guest is missing. Smaller clusters run first, for
+//! the plots. `GANTRY_BENCH_NODES` selects a single size, and `GANTRY_BENCH_INSTANCES` the number
+//! of instances in the largest cluster.
 
 use std::time::Duration;
 
@@ -46,10 +47,24 @@ struct LargeCluster {
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
-    let n_nodes = read_size("GANTRY_BENCH_NODES", if options.quick { 10 } else { 300 })?;
-    let n_instances =
-        read_size("GANTRY_BENCH_INSTANCES", if options.quick { 200 } else { 20_000 })?;
-    ensure!(n_nodes > VOTERS, "GANTRY_BENCH_NODES must be more than {VOTERS}");
+    let sizes = match read_size("GANTRY_BENCH_NODES")? {
+        Some(n_nodes) => vec![n_nodes],
+        None if options.quick => vec![10],
+        None => vec![30, 100, 300],
+    };
+    let n_nodes_max = sizes[sizes.len() - 1];
+    ensure!(n_nodes_max > VOTERS, "GANTRY_BENCH_NODES must be more than {VOTERS}");
+    let n_instances_max =
+        read_size("GANTRY_BENCH_INSTANCES")?.unwrap_or(if options.quick { 200 } else { 20_000 });
+    let mut figures = Vec::new();
+    for n_nodes in sizes {
+        let measured = measure(n_nodes, n_instances_max * n_nodes / n_nodes_max);
+        figures.extend(measured.with_context(|| format!("with {n_nodes} nodes"))?);
+    }
+    Ok(figures)
+}
+
+fn measure(n_nodes: usize, n_instances: usize) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let mut cluster = LargeCluster::start(n_nodes, n_instances).await?;
         cluster.add_instances().await.context("add the instances")?;
@@ -62,9 +77,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     })
 }
 
-fn read_size(variable: &str, default: usize) -> anyhow::Result<usize> {
-    let Some(text) = std::env::var_os(variable) else { return Ok(default) };
-    text.to_string_lossy().parse().with_context(|| format!("{variable} must be a number"))
+fn read_size(variable: &str) -> anyhow::Result<Option<usize>> {
+    let Some(text) = std::env::var_os(variable) else { return Ok(None) };
+    text.to_string_lossy().parse().map(Some).with_context(|| format!("{variable} must be a number"))
 }
 
 impl LargeCluster {
@@ -91,7 +106,8 @@ impl LargeCluster {
             time_many_jobs_ms(&self.client, ops.collect::<anyhow::Result<_>>()?).await?;
         }
         self.wait_until_running(self.n_instances).await?;
-        self.record_time(&format!("adding {} running instances", self.n_instances), began);
+        let n_per_node = self.n_instances.div_ceil(self.n_nodes);
+        self.record_time(&format!("adding {n_per_node} running instances per node"), began);
         self.check_takeovers("adding nodes and instances", 0)
     }
 
@@ -168,8 +184,8 @@ impl LargeCluster {
     }
 
     fn record_time(&mut self, what: &str, began: Instant) {
-        let label = format!("{} nodes, {what}", self.n_nodes);
-        self.figures.push(Figure::without_peer(label, "s", began.elapsed().as_secs_f64()));
+        let figure = Figure::without_peer(what, "s", began.elapsed().as_secs_f64());
+        self.figures.push(figure.at_size(self.n_nodes, "nodes"));
     }
 
     /// Fails unless the master has changed `n_expected` times since the last call.
@@ -181,7 +197,7 @@ impl LargeCluster {
         let n_new = n_total.checked_sub(self.n_takeovers).context("no takeover is logged")?;
         self.n_takeovers = n_total;
         ensure!(n_new == n_expected, "{what}: {n_new} master changes instead of {n_expected}");
-        let label = format!("{} nodes, {what}, master changes", self.n_nodes);
+        let label = format!("{what}, master changes, with {} nodes", self.n_nodes);
         let figure = Figure::without_peer(label, "", n_new as f64);
         self.figures.push(figure.with_budget(Budget::Max(n_expected as f64)));
         Ok(())
