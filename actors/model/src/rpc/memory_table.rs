@@ -48,20 +48,16 @@ pub struct MemoryTable {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Shard {
-    /// Sorted by instance.
-    entries: Vec<(InstanceUuid, MiB)>,
+    /// A tree, because a hostile node can put all its entries into one shard.
+    entries: BTreeMap<InstanceUuid, MiB>,
     fingerprint: Fingerprint,
     /// Wraps, because a faulty node may report any size.
     total_mib: u64,
 }
 
 impl Shard {
-    fn find(&self, instance: InstanceUuid) -> Result<usize, usize> {
-        self.entries.binary_search_by_key(&instance, |entry| entry.0)
-    }
-
     fn get(&self, instance: InstanceUuid) -> Option<MiB> {
-        self.find(instance).ok().map(|index| self.entries[index].1)
+        self.entries.get(&instance).copied()
     }
 }
 
@@ -92,18 +88,13 @@ impl MemoryTable {
         }
         let number = shard_number(instance);
         let shard = Arc::make_mut(self.shards.entry(number).or_default());
-        let index = match shard.find(instance) {
-            Ok(index) => {
-                let (_, old) = shard.entries.remove(index);
-                shard.total_mib = shard.total_mib.wrapping_sub(old.0);
-                shard.fingerprint.toggle(instance, old);
-                self.fingerprint.toggle(instance, old);
-                index
-            }
-            Err(index) => index,
-        };
+        if let Some(old) = shard.entries.remove(&instance) {
+            shard.total_mib = shard.total_mib.wrapping_sub(old.0);
+            shard.fingerprint.toggle(instance, old);
+            self.fingerprint.toggle(instance, old);
+        }
         if let Some(memory) = memory {
-            shard.entries.insert(index, (instance, memory));
+            shard.entries.insert(instance, memory);
             shard.total_mib = shard.total_mib.wrapping_add(memory.0);
             shard.fingerprint.toggle(instance, memory);
             self.fingerprint.toggle(instance, memory);
@@ -146,7 +137,7 @@ impl MemoryTable {
             if theirs.is_some_and(|theirs| theirs.fingerprint == shard.fingerprint) {
                 continue;
             }
-            for &(instance, memory) in &shard.entries {
+            for (&instance, &memory) in &shard.entries {
                 if theirs.and_then(|theirs| theirs.get(instance)) != Some(memory) {
                     different.push((instance, memory));
                 }
@@ -206,7 +197,7 @@ impl From<BTreeMap<InstanceUuid, MiB>> for MemoryTable {
 
 impl From<MemoryTable> for BTreeMap<InstanceUuid, MiB> {
     fn from(table: MemoryTable) -> Self {
-        table.shards.values().flat_map(|shard| shard.entries.iter().copied()).collect()
+        table.shards.values().flat_map(|shard| shard.entries.clone()).collect()
     }
 }
 
