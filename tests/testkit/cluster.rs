@@ -508,12 +508,16 @@ impl SimCluster {
 
     // ---- inspection -----------------------------------------------------------------------
 
-    /// The running machine that is the Raft leader, if any.
+    /// The running machine that is the Raft leader, if any. A leader that was cut off does not know
+    /// yet that it has been replaced, so the highest term decides.
     #[must_use]
     pub fn leader(&self) -> Option<MachineNumber> {
-        let leads = |store: &Store| *store.leadership().borrow() == Leadership::Leader;
-        let machine = self.machines.iter().find(|machine| machine.store().is_some_and(leads))?;
-        Some(machine.number)
+        let leaders = self.machines.iter().filter_map(|machine| {
+            let store = machine.store()?;
+            let is_leader = *store.leadership().borrow() == Leadership::Leader;
+            is_leader.then(|| (store.raft_term(), machine.number))
+        });
+        leaders.max_by_key(|(term, _)| *term).map(|(_, number)| number)
     }
 
     /// The store of a machine, if it is a running Raft member.
