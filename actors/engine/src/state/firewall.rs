@@ -65,7 +65,7 @@ impl ClusterState {
         let users: Vec<_> = users.map(|instance| instance.uuid).collect();
         for user in users {
             self.change_grants(user, |grants| {
-                grants.record_removed_network(uuid, rules.as_deref())
+                grants.record_removed_network(uuid, rules.as_deref());
             });
         }
         Ok(())

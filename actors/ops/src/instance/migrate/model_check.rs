@@ -345,7 +345,7 @@ impl Model for Switchover {
         let call = self.current_call(last.job);
         match action {
             Action::Execute if last.answer.is_none() => {
-                state.answer = self.execute(&mut state, call?)
+                state.answer = self.execute(&mut state, call?);
             }
             Action::RecordAnswer if last.answer.is_some() => self.end_call(&mut state, last.answer),
             Action::FailCall if call.is_some() => self.end_call(&mut state, Some(false)),
