@@ -12,7 +12,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
 use serde::{Deserialize, Serialize};
 
-use super::{HypervisorActors, HypervisorHandle};
+use super::{HypervisorActors, HypervisorHandle, HypervisorView};
 
 /// Identifies an incoming guest in the header of a bulk stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,9 +103,7 @@ impl HypervisorActors {
         from: &Peer,
         guest: &IncomingGuest,
     ) -> Result<&HypervisorHandle, NotExpected> {
-        let mut handles = self.all().iter();
-        let found = handles.find(|handle| handle.view.borrow().incoming.check(from, guest).is_ok());
-        found.ok_or(NotExpected::Instance(guest.instance))
+        self.find_expecting(from, guest, |view| &view.incoming)
     }
 
     /// The hypervisor whose guest this peer may tell to resume.
@@ -114,9 +112,17 @@ impl HypervisorActors {
         from: &Peer,
         guest: &IncomingGuest,
     ) -> Result<&HypervisorHandle, NotExpected> {
+        self.find_expecting(from, guest, |view| &view.switchovers)
+    }
+
+    fn find_expecting(
+        &self,
+        from: &Peer,
+        guest: &IncomingGuest,
+        table: fn(&HypervisorView) -> &IncomingMigrations,
+    ) -> Result<&HypervisorHandle, NotExpected> {
         let mut handles = self.all().iter();
-        let found =
-            handles.find(|handle| handle.view.borrow().switchovers.check(from, guest).is_ok());
+        let found = handles.find(|handle| table(&handle.view.borrow()).check(from, guest).is_ok());
         found.ok_or(NotExpected::Instance(guest.instance))
     }
 
