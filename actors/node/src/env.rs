@@ -91,7 +91,7 @@ pub(crate) struct NodeEnv {
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     /// The nodes that the last health check could not connect to.
-    pub(crate) unreachable_neighbors: parking_lot::Mutex<Vec<NodeUuid>>,
+    pub(crate) unreachable_neighbors: Mutex<Vec<NodeUuid>>,
     journal: Arc<Journal>,
     platform: Platform,
     calls: watch::Sender<usize>,
@@ -139,7 +139,7 @@ impl NodeEnv {
             metadata: ActorHandle::default(),
             firewall: ActorHandle::default(),
             link: OnceLock::new(),
-            unreachable_neighbors: parking_lot::Mutex::default(),
+            unreachable_neighbors: Mutex::default(),
             journal,
             platform: system.platform().clone(),
             calls: watch::Sender::new(0),
