@@ -94,7 +94,7 @@ impl LargeCluster {
         let client = daemons.connect_to(ENTRY_NODE).await?;
         // The watcher would restart a missing guest, and thereby hide it.
         client.pause_watcher(Some(Millis(24 * 3_600_000))).await?;
-        // The first takeover is that of the founder.
+        // The founder's election counts as the first takeover.
         Ok(Self { daemons, client, n_nodes, n_instances, n_takeovers: 1, figures: Vec::new() })
     }
 

@@ -154,7 +154,7 @@ impl Platform {
         self.inner.threads.as_ref().map(|threads| threads.control_runtime().clone())
     }
 
-    /// Returns the tokio runtime for the link, which is that of the control thread unless
+    /// Returns the tokio runtime for the link. The link shares the control thread unless
     /// [`RealConfig::has_network_thread`] is set. `None` if simulated.
     #[must_use]
     pub fn network_runtime(&self) -> Option<tokio::runtime::Handle> {

@@ -81,7 +81,7 @@ impl RealThreads {
         &self.control_runtime
     }
 
-    /// Returns the tokio runtime of the network thread, or else that of the control thread.
+    /// Returns the network thread's tokio runtime, or the control thread's if there is none.
     pub(super) fn network_runtime(&self) -> &tokio::runtime::Handle {
         self.network_runtime.as_ref().unwrap_or(&self.control_runtime)
     }

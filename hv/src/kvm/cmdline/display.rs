@@ -130,7 +130,7 @@ fn vnc_credentials(params: &KvmParams) -> String {
     format!("tls-creds-x509,id=vnctls0,endpoint=server,verify-peer={verify},dir={dir}")
 }
 
-/// Adds the channel of SPICE's agent. Call it after adding that of the guest agent.
+/// Adds the channel of SPICE's agent. Call it after the guest agent's channel is added.
 pub(crate) fn with_spice_agent(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
     if params.spice_bind.is_empty() || !params.spice_use_vdagent {

@@ -81,7 +81,7 @@ fn measured_request(
 fn copy_machine(source: &Instance, creation: &mut super::Plan) {
     let mut original = source.clone();
     let super::Plan { instance, spec, .. } = creation;
-    // NICs are paired by position. Those that only the clone has are placed anew.
+    // NICs are paired by position. The clone's extra NICs get new slots.
     let n_inherited = source.nics.iter().filter(|nic| !nic.is_for_communication()).count();
     let added = instance.nics.iter().filter(|nic| !nic.is_for_communication()).skip(n_inherited);
     original.nics.extend(added.cloned());
