@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
+use clap::builder::RangedU64ValueParser;
 use gantry_model::fault_injection::Guard;
 use gantry_tests::sim::{self, Totals};
 use parking_lot::Mutex;
@@ -52,7 +53,7 @@ struct Args {
     prove: bool,
     /// Inject no random faults; print the traffic per node of clusters with these numbers of nodes,
     /// such as 10,100,1000
-    #[arg(long, value_name = "NODES", value_delimiter = ',', value_parser = parse_n_nodes)]
+    #[arg(long, value_name = "NODES", value_delimiter = ',', value_parser = n_nodes_parser())]
     #[arg(conflicts_with_all = ["seed", "seeds", "without", "prove"])]
     scale: Vec<usize>,
     /// Number of simulations to run in parallel (default: the number of CPUs)
@@ -65,9 +66,8 @@ fn parse_guard(text: &str) -> Result<Guard, String> {
     known.ok_or_else(|| format!("one of {}", Guard::ALL.map(Guard::name).join(", ")))
 }
 
-fn parse_n_nodes(text: &str) -> Result<usize, String> {
-    let n_nodes = text.parse().ok().filter(|n_nodes| *n_nodes >= sim::SCALE_NODES_MIN);
-    n_nodes.ok_or_else(|| format!("a number of at least {}", sim::SCALE_NODES_MIN))
+fn n_nodes_parser() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(sim::SCALE_NODES_MIN as u64..)
 }
 
 /// Seconds of virtual time since the simulation began.
