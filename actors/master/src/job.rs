@@ -356,9 +356,16 @@ impl JobActor {
     /// Sends an update to the master's other actors. Losing it is harmless: the next placement or
     /// the end of the job releases the locks, and the other updates are only informational.
     fn notify_master(&self, update: JobUpdate) {
+        let kind = update.kind();
         if let Err(error) = self.master.notify(&self.context, self.placement(), update) {
             let trace = self.trace_field();
-            tracing::warn!(job = %self.id, trace, %error, "an update of the job was not delivered");
+            tracing::warn!(
+                job = %self.id,
+                trace,
+                kind,
+                %error,
+                "an update of the job was not delivered"
+            );
         }
     }
 

@@ -119,6 +119,20 @@ pub enum JobUpdate {
     Ending,
 }
 
+impl JobUpdate {
+    /// The name of the variant, for log messages.
+    pub(super) fn kind(&self) -> &'static str {
+        match self {
+            Self::Status(_) => "status",
+            Self::WaitReason(_) => "wait_reason",
+            Self::Priority(_) => "priority",
+            Self::RelaxLocks(_) => "relax_locks",
+            Self::ReleaseLocks => "release_locks",
+            Self::Ending => "ending",
+        }
+    }
+}
+
 /// `message!(Type = "wire.name", Reply)` declares a message that only Raft members may send.
 macro_rules! message {
     ($name:ident = $wire:literal, $reply:ty) => {
