@@ -72,6 +72,8 @@ pub(crate) struct NodeEnv {
     pub(crate) sent_tables: Mutex<SentTables>,
     /// A cache that saves a node with many guests from measuring each of them for every start.
     pub(crate) last_measurement: Mutex<Option<LastMeasurement>>,
+    /// Lets concurrent queries use `last_measurement` in the order of their arrival.
+    pub(crate) measurement_lock: tokio::sync::Mutex<()>,
     /// The actor that keeps the sockets which interrupt test delays.
     pub(crate) delays: ActorHandle<DelaySockets>,
     /// The actor that buffers the output of long calls.
@@ -130,6 +132,7 @@ impl NodeEnv {
             resources_changed: Notify::new(),
             sent_tables: Mutex::default(),
             last_measurement: Mutex::new(None),
+            measurement_lock: tokio::sync::Mutex::new(()),
             delays: ActorHandle::default(),
             call_output: Default::default(),
             transfers: Transfers::default(),

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub(crate) use self::last_measurement::LastMeasurement;
-use self::last_measurement::REUSE_GUESTS_MIN;
+use self::last_measurement::{AGE_MAX, REUSE_GUESTS_MIN};
 pub(crate) use self::sent_tables::SentTables;
 use crate::actors::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT};
 use crate::calls::{
@@ -395,6 +395,9 @@ async fn measure_memory(
     if guests.count() < REUSE_GUESTS_MIN {
         return measure_each_guest(env, guests, version_timeout).await;
     }
+    // Concurrent queries share one measurement. They must also keep their order, because an older
+    // list of guests looks as if a guest had ended. A slower measurement could not be reused.
+    let _guard = tokio::time::timeout(AGE_MAX, env.measurement_lock.lock()).await;
     let machine = env.measure_machine("measure the node").await?;
     let huge_free = MiB::from_bytes_floor(machine.memory_huge_free_bytes);
     let began = Instant::now();

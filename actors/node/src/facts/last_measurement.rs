@@ -18,7 +18,7 @@ pub(super) const REUSE_GUESTS_MIN: usize = 32;
 
 /// How long a measurement is reused. A higher value takes longer to notice memory that other
 /// programs have taken; a lower one reads the files of all guests more often.
-const AGE_MAX: Duration = Duration::from_secs(1);
+pub(super) const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// A measurement without storage, and the guests that it accounts for.
 pub(crate) struct LastMeasurement {
