@@ -120,6 +120,13 @@ pub trait LogicalUnit: Operation {
     /// current state. Nothing has changed at that point.
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault>;
 
+    /// Whether the plan is valid only under an exclusive lock on the node's resources. A job that
+    /// shares that lock then takes it exclusively and repeats the check. The unit must not declare
+    /// that lock in its first stage.
+    fn needs_exclusive_node(&self, _plan: &Self::Plan) -> bool {
+        false
+    }
+
     /// Returns all steps in order. Later steps may depend on the results of earlier ones, but a
     /// longer journal must not change the steps that it already contains.
     fn steps(&self, plan: &Self::Plan, done: &[StepRecord]) -> Vec<Step>;
@@ -292,14 +299,15 @@ fn is_same_step(derived: &Step, journalled: &Step) -> bool {
 }
 
 fn encode_plan<U: LogicalUnit>(
-    _unit: &U,
+    unit: &U,
     plan: &U::Plan,
     state: &ClusterState,
 ) -> Result<PlanRecord, Fault> {
+    let needs_exclusive_node = unit.needs_exclusive_node(plan);
     let plan = gantry_wire::encode(plan)
         .map_err(|error| Fault::from_error(FaultCode::InternalError, "encode the plan", &error))?;
     let revision = state.revision;
-    Ok(PlanRecord { plan, revision, hooks: None })
+    Ok(PlanRecord { plan, revision, hooks: None, needs_exclusive_node })
 }
 
 /// Returns the unit's steps without hooks, or `None` if there are more than `STEPS_MAX`.

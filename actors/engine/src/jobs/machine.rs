@@ -73,6 +73,8 @@ pub struct JobMachine {
     /// The locks that remain after the commit in progress, if it releases or downgrades any.
     pub(super) reduced_locks: Option<Vec<(LockName, LockMode)>>,
     pub(super) check_attempt: CheckAttempt,
+    /// Whether a check of the current opcode has found that it cannot share the node's resources.
+    pub(super) needs_exclusive_node: bool,
     /// Whether the start of the current opcode is committed.
     pub(super) began: bool,
     start: Timestamp,
@@ -110,6 +112,7 @@ impl JobMachine {
             held,
             reduced_locks: None,
             check_attempt: CheckAttempt::First,
+            needs_exclusive_node: false,
             began: op.is_some_and(|op| op.plan.is_some()),
             start: op.and_then(|op| op.start).unwrap_or_default(),
             exec: op.and_then(|op| op.exec).unwrap_or_default(),
@@ -256,6 +259,11 @@ impl JobMachine {
         }
         self.start = now;
         self.check_attempt = CheckAttempt::First;
+        self.needs_exclusive_node = false;
+        self.declare_first_locks()
+    }
+
+    pub(super) fn declare_first_locks(&mut self) -> Vec<JobEffect> {
         self.phase = Phase::Declaring { stage: 0 };
         vec![JobEffect::DeclareLocks { op_idx: self.op_number(), stage: 0 }]
     }
@@ -292,7 +300,10 @@ impl JobMachine {
 
     fn on_declared(&mut self, stage: u32, declared: Result<LockStage, Fault>) -> Vec<JobEffect> {
         match declared {
-            Ok(locks) => {
+            Ok(mut locks) => {
+                if self.needs_exclusive_node {
+                    self.make_node_exclusive(&mut locks.changes);
+                }
                 self.phase = Phase::Locking { stage, last: locks.last };
                 let priority = self.op().map(|op| op.common.priority).unwrap_or_default();
                 vec![
@@ -339,6 +350,9 @@ impl JobMachine {
         };
         if self.cancel {
             return self.fail(cancel_fault(self.id));
+        }
+        if plan.needs_exclusive_node && self.shares_node() {
+            return self.check_again_exclusively();
         }
         let op_idx = self.op_number();
         self.pending_facts.push(JobFact::Locks(self.held.clone()));

@@ -24,6 +24,7 @@
 mod batch;
 mod convoy;
 mod early_release;
+mod exclusive_check;
 mod execute;
 mod filters;
 mod machine;

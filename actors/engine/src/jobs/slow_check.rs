@@ -9,7 +9,7 @@ use gantry_model::jobs::locks::{LockChange, LockLevel};
 use gantry_model::jobs::steps::PlanRecord;
 use gantry_model::opcodes::OpCode;
 
-use super::machine::{JobMachine, Phase};
+use super::machine::JobMachine;
 use super::protocol::JobEffect;
 
 /// Which attempt to check the current opcode is running.
@@ -64,7 +64,6 @@ impl JobMachine {
         }
         self.check_attempt = CheckAttempt::Repeated;
         // The locks that the job still holds are granted at once.
-        self.phase = Phase::Declaring { stage: 0 };
-        vec![JobEffect::DeclareLocks { op_idx: self.op_number(), stage: 0 }]
+        self.declare_first_locks()
     }
 }

@@ -357,6 +357,10 @@ pub struct PlanRecord {
     pub revision: crate::ids::Revision,
     /// The hooks that run before and after the steps.
     pub hooks: Option<Box<HookPlan>>,
+    /// Whether the plan is valid only if it was made under an exclusive lock on the node's
+    /// resources. A job that shares that lock takes it exclusively and repeats the check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_exclusive_node: bool,
 }
 
 impl std::fmt::Debug for PlanRecord {
@@ -365,6 +369,7 @@ impl std::fmt::Debug for PlanRecord {
             .field("bytes", &self.plan.len())
             .field("revision", &self.revision)
             .field("hooks", &self.hooks.as_ref().map(|hooks| &hooks.runs))
+            .field("needs_exclusive_node", &self.needs_exclusive_node)
             .finish()
     }
 }

@@ -145,7 +145,12 @@ pub(crate) fn token(secret_hash: &str, expires: Timestamp) -> JoinTokenRecord {
 }
 
 pub(crate) fn plan() -> PlanRecord {
-    PlanRecord { plan: vec![1, 2, 3], revision: Revision(1), hooks: None }
+    PlanRecord {
+        plan: vec![1, 2, 3],
+        revision: Revision(1),
+        hooks: None,
+        needs_exclusive_node: false,
+    }
 }
 
 pub(crate) fn new_job(n_ops: usize) -> NewJob {
