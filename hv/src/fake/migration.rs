@@ -100,7 +100,12 @@ impl FakeHypervisor {
             })
             .await;
         if resumed.is_err() && guest.incoming {
-            self.kill_guest(instance).await?;
+            // The signal of a direct switchover may have resumed the guest since the lookup.
+            return match self.discard(instance, epoch).await {
+                Ok(()) => resumed,
+                Err(HvError::TakenOver { .. }) => Ok(()),
+                Err(error) => Err(error),
+            };
         }
         resumed
     }

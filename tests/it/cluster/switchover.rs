@@ -1,7 +1,9 @@
 //! Tests of migrations in which the two nodes switch the guest over without the master.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_host::{CrashPoint, HookAction};
 use gantry_hv::fake::FakeEffect;
 use gantry_model::config::DiskTemplate;
 use gantry_model::opcodes::{InstanceCreate, InstanceMigrate, JobStatus};
@@ -109,6 +111,26 @@ fn the_source_resumes_the_guest_if_the_target_cannot() {
         let end = begin_migration(&cluster).await.expect("no panic");
         assert_eq!(end.status, JobStatus::Error);
         assert_eq!(executing_nodes(&cluster).await, ["node2_example"]);
+        cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn a_resume_that_fails_after_the_signal_does_not_kill_the_guest() {
+    simulate(async {
+        let cluster = with_diskless_web1().await;
+        let injector = cluster.guests().injector().clone();
+        // The master's call finds the guest still waiting, and takes effect after the signal.
+        injector.set_latency(Duration::from_secs(1));
+        cluster.guests().injector().set_crash_hook(Some(Arc::new(move |effect, point| {
+            if effect == FakeEffect::Resume && point == CrashPoint::AfterEffect {
+                injector.fail_next(FakeEffect::Resume, 1);
+            }
+            HookAction::Continue
+        })));
+        let end = begin_migration(&cluster).await.expect("no panic");
+        assert_eq!(end.status, JobStatus::Success, "{:?}", end.fault);
+        assert_eq!(executing_nodes(&cluster).await, ["node3_example"]);
         cluster.assert_invariants().await;
     });
 }
