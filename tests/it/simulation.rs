@@ -1,4 +1,4 @@
-//! Runs the simulation as an ordinary test, with two short seeds.
+//! Runs the simulation as an ordinary test, with a few seeds.
 //!
 //! The `simulate` program runs many more, including those that once found a bug, and checks that
 //! the simulation detects the faults that the guards prevent.
@@ -15,4 +15,18 @@ fn a_run_is_deterministic_and_has_no_violations() {
     assert!(first.n_checked_submissions > 0, "it did nothing");
     assert_eq!(first, sim::run(SEED, None));
     assert_ne!(first.digest, sim::run(OTHER_SEED, None).digest);
+}
+
+#[test]
+fn a_standard_run_has_direct_switchovers() {
+    let mut seeds = sim::standard_seeds(20);
+    seeds.retain(|seed| sim::SHARED_STORAGE_SEEDS.contains(seed));
+    for seed in seeds {
+        let run = sim::run(seed, None);
+        assert!(run.violations.is_empty(), "seed {seed}: {}", run.violations.join("\n"));
+        if run.n_direct_switchovers > 0 {
+            return;
+        }
+    }
+    panic!("no signal has resumed a guest");
 }

@@ -1,5 +1,6 @@
 //! The configuration of a run, drawn from its seed.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use gantry_link::sim::{SimConfig, SimRng};
@@ -18,6 +19,35 @@ const FAULT_INTERVAL: [Duration; 2] = [Duration::from_secs(2), Duration::from_se
 /// Maximum number of concurrent clients.
 const CLIENTS_MAX: usize = 4;
 
+/// The seeds whose clients use shared storage, and so cause direct switchovers. They have a range
+/// of their own, so that a change of this workload does not change the runs of the other seeds.
+pub const SHARED_STORAGE_SEEDS: Range<u64> = 1_000_000..2_000_000;
+
+/// A standard run has one seed with shared storage for this many others. A lower value leaves less
+/// time for replicas and local disks; a higher one for direct switchovers.
+const SEEDS_PER_SHARED_STORAGE_SEED: u64 = 4;
+
+/// Smallest cluster with shared storage: a source, a target, and a master that is neither.
+const SHARED_STORAGE_NODES_MIN: usize = 3;
+
+/// Longest duration of an effect of the hypervisor in a run with shared storage. Without it, a
+/// migration is too short for a partition or a change of the master to begin within it.
+const EFFECT_LATENCY_MAX: Duration = Duration::from_millis(500);
+
+/// Returns the seeds below `n_seeds`, interleaved with some of [`SHARED_STORAGE_SEEDS`].
+#[must_use]
+pub fn standard_seeds(n_seeds: u64) -> Vec<u64> {
+    let mut shared_storage_seeds = SHARED_STORAGE_SEEDS;
+    let mut seeds = Vec::new();
+    for seed in 0..n_seeds {
+        if seed.is_multiple_of(SEEDS_PER_SHARED_STORAGE_SEED) {
+            seeds.extend(shared_storage_seeds.next());
+        }
+        seeds.push(seed);
+    }
+    seeds
+}
+
 /// The parameters of one run.
 #[derive(Clone, Debug)]
 pub(super) struct RunConfig {
@@ -34,11 +64,22 @@ pub(super) struct RunConfig {
     pub(super) has_witness: bool,
     /// Whether the candidates take turns running jobs.
     pub(super) spreads_jobs: bool,
+    /// Whether the instances can run on every node. They are diskless, which the master treats like
+    /// shared storage, because the fake storage has no shared disks.
+    pub(super) has_shared_storage: bool,
+    /// How long each effect of the fake hypervisor takes.
+    pub(super) effect_latency: Duration,
 }
 
 impl RunConfig {
-    pub(super) fn draw(rng: &mut SimRng) -> Self {
-        let n_nodes = rng.choose(&CLUSTER_SIZES).unwrap_or(1);
+    pub(super) fn draw(seed: u64, rng: &mut SimRng) -> Self {
+        let has_shared_storage = SHARED_STORAGE_SEEDS.contains(&seed);
+        let mut n_nodes = rng.choose(&CLUSTER_SIZES).unwrap_or(1);
+        let mut effect_latency = Duration::ZERO;
+        if has_shared_storage {
+            n_nodes = n_nodes.max(SHARED_STORAGE_NODES_MIN);
+            effect_latency = rng.between(Duration::ZERO, EFFECT_LATENCY_MAX);
+        }
         // In most clusters every node is a candidate.
         let full_pool = u32::try_from(n_nodes).unwrap_or(1);
         let pool_size = if rng.chance(300) {
@@ -58,6 +99,8 @@ impl RunConfig {
             upgrades: rng.chance(250),
             has_witness: n_nodes > 1 && rng.chance(250),
             spreads_jobs: rng.chance(400),
+            has_shared_storage,
+            effect_latency,
         }
     }
 }

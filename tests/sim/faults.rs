@@ -167,6 +167,10 @@ pub(super) struct FaultInjector {
     disconnected_disks: BTreeSet<DiskUuid>,
     /// Whether this run does a rolling upgrade.
     upgrades: bool,
+    /// The node calls in which an agent may crash.
+    node_calls: &'static [&'static str],
+    /// The effects of the fake hypervisor that may fail.
+    guest_effects: &'static [FakeEffect],
     /// The client that requests master failovers and pool changes.
     administrator: SimClient,
     pub(super) counts: BTreeMap<FaultKind, u64>,
@@ -185,6 +189,12 @@ impl FaultInjector {
             pending_power_losses: BTreeSet::new(),
             disconnected_disks: BTreeSet::new(),
             upgrades: config.upgrades,
+            node_calls: if config.has_shared_storage { &SHARED_STORAGE_CALLS } else { &NODE_CALLS },
+            guest_effects: if config.has_shared_storage {
+                &SHARED_STORAGE_EFFECTS
+            } else {
+                &GUEST_EFFECTS
+            },
             administrator,
             counts: BTreeMap::new(),
             violations: Vec::new(),
@@ -382,7 +392,7 @@ impl FaultInjector {
     }
 
     fn crash_in_call(&mut self, machine: MachineNumber) {
-        let drawn = (self.rng.choose(&NODE_CALLS), self.rng.choose(&CrashAt::ALL));
+        let drawn = (self.rng.choose(self.node_calls), self.rng.choose(&CrashAt::ALL));
         if let (Some(call), Some(at)) = drawn {
             self.cluster.crash_agent_at(machine, CrashSpec { call, at });
         }
@@ -391,7 +401,7 @@ impl FaultInjector {
     fn fail_effect(&mut self) {
         let times = 1 + u32::try_from(self.rng.below(2)).unwrap_or_default();
         if self.rng.chance(500) {
-            let effect = self.rng.choose(&GUEST_EFFECTS).unwrap_or(FakeEffect::Begin);
+            let effect = self.rng.choose(self.guest_effects).unwrap_or(FakeEffect::Begin);
             self.cluster.guests().injector().fail_next(effect, times);
         } else {
             let effect = self.rng.choose(&DISK_EFFECTS).unwrap_or(FakeStoreEffect::Create);
@@ -527,7 +537,7 @@ impl FaultInjector {
         tracing::info!("all faults are repaired");
         self.cluster.disarm();
         self.pending_power_losses.clear();
-        for effect in GUEST_EFFECTS {
+        for &effect in self.guest_effects {
             self.cluster.guests().injector().fail_next(effect, 0);
         }
         for effect in DISK_EFFECTS {
@@ -568,6 +578,25 @@ const NODE_CALLS: [&str; 11] = [
     "node.delay",
 ];
 
+/// Replaces [`NODE_CALLS`] in a run with shared storage.
+const SHARED_STORAGE_CALLS: [&str; 6] = [
+    "instance.start",
+    "instance.stop",
+    "instance.accept",
+    "instance.migrate",
+    "instance.resume",
+    "instance.discard",
+];
+
+/// Replaces [`GUEST_EFFECTS`] in a run with shared storage.
+const SHARED_STORAGE_EFFECTS: [FakeEffect; 5] = [
+    FakeEffect::Begin,
+    FakeEffect::Kill,
+    FakeEffect::Accept,
+    FakeEffect::Transfer,
+    FakeEffect::Resume,
+];
+
 const GUEST_EFFECTS: [FakeEffect; 7] = [
     FakeEffect::Create,
     FakeEffect::Begin,
@@ -591,10 +620,12 @@ const DISK_EFFECTS: [FakeStoreEffect; 6] = [
 mod tests {
     use gantry_model::rpc::calls::NodeCall;
 
-    use super::NODE_CALLS;
+    use super::{NODE_CALLS, SHARED_STORAGE_CALLS};
 
     #[test]
     fn every_call_in_the_list_exists() {
-        assert!(NODE_CALLS.iter().all(|call| NodeCall::ALL.contains(call)), "{NODE_CALLS:?}");
+        for call in NODE_CALLS.iter().chain(&SHARED_STORAGE_CALLS) {
+            assert!(NodeCall::ALL.contains(call), "{call}");
+        }
     }
 }

@@ -34,7 +34,8 @@ struct Args {
     /// Stop starting new seeds after M minutes (default: no limit)
     #[arg(long, value_name = "M")]
     minutes: Option<u64>,
-    /// First seed (default: run the seeds that found bugs in the past, then start at 0)
+    /// First seed; those from 1000000 to 1999999 use shared storage (default: run the seeds that
+    /// found bugs in the past, then start at 0, and add one with shared storage for every four)
     #[arg(long, value_name = "SEED")]
     seed_base: Option<u64>,
     /// Run only this seed
@@ -200,12 +201,15 @@ fn find_violations(runner: &Runner, stop_at_first: bool) -> BTreeMap<Guard, Stri
 
 /// Runs the seeds. Returns whether there were no violations.
 fn explore(args: &Args) -> io::Result<bool> {
-    let mut seeds = select_seeds(args);
-    if (args.seed, args.seed_base) == (None, None) {
+    let seeds = if (args.seed, args.seed_base) == (None, None) {
         let known: Vec<u64> = sim::REGRESSIONS.iter().map(|(seed, _)| *seed).collect();
+        let mut seeds = sim::standard_seeds(args.seeds);
         seeds.retain(|seed| !known.contains(seed));
         seeds.splice(0..0, known);
-    }
+        seeds
+    } else {
+        select_seeds(args)
+    };
     let runs = seeds.into_iter().map(|seed| (seed, args.without)).collect();
     let runner = Runner::new(args, runs);
     let begun = Instant::now();

@@ -21,6 +21,7 @@ mod run;
 mod scale;
 mod workload;
 
+pub use config::{SHARED_STORAGE_SEEDS, standard_seeds};
 pub use faults::FaultKind;
 pub use guard_scenarios::{GUARD_SCENARIOS, GuardScenario};
 pub use regressions::{GUARD_SEEDS, REGRESSIONS};

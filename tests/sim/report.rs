@@ -22,6 +22,8 @@ pub struct Outcome {
     pub n_checked_submissions: u64,
     /// The number of master terms.
     pub n_master_terms: u64,
+    /// The number of guests that the signal of a direct switchover resumed.
+    pub n_direct_switchovers: u64,
     /// Descriptions of the violations that were found.
     pub violations: Vec<String>,
     /// A digest of the network trace. Two runs of the same seed have the same digest.
@@ -44,6 +46,8 @@ pub struct Totals {
     pub n_checked_submissions: u64,
     /// The number of master terms.
     pub n_master_terms: u64,
+    /// The number of guests that the signal of a direct switchover resumed.
+    pub n_direct_switchovers: u64,
     /// The number of violations.
     pub n_violations: u64,
     /// The runs' digests, combined so that order does not matter. It depends only on the seeds and
@@ -59,6 +63,7 @@ impl Totals {
         self.n_acknowledged_jobs += run.n_acknowledged_jobs;
         self.n_checked_submissions += run.n_checked_submissions;
         self.n_master_terms += run.n_master_terms;
+        self.n_direct_switchovers += run.n_direct_switchovers;
         self.n_violations += u64::try_from(run.violations.len()).unwrap_or(u64::MAX);
         let (first, _) = run.digest.split_first_chunk().expect("it is longer");
         self.digest ^= u64::from_be_bytes(*first);
@@ -85,6 +90,7 @@ impl fmt::Display for Totals {
             writeln!(f, "  {kind:<20} {times}")?;
         }
         writeln!(f, "takeovers: {}", self.n_master_terms)?;
+        writeln!(f, "direct switchovers: {}", self.n_direct_switchovers)?;
         writeln!(f, "jobs acknowledged: {}", self.n_acknowledged_jobs)?;
         writeln!(f, "histories: {}", self.n_checked_submissions)?;
         writeln!(f, "digest: {:016x}", self.digest)?;

@@ -48,10 +48,11 @@ pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
 async fn run_simulation(seed: u64) -> Outcome {
     let begun = Instant::now();
     let mut rng = SimRng::new(derive_seed(seed, "simulation", 0));
-    let config = RunConfig::draw(&mut rng);
+    let config = RunConfig::draw(seed, &mut rng);
     tracing::info!(?config, seed, "a cluster");
     let cluster =
         SimCluster::build(seed, config.n_nodes, config.network.clone(), config.pool_size).await;
+    cluster.guests().injector().set_latency(config.effect_latency);
     set_up(&cluster, &config);
     let history = History::default();
     let (close, closing) = watch::channel(false);
@@ -65,6 +66,7 @@ async fn run_simulation(seed: u64) -> Outcome {
                 history: history.clone(),
                 closing: closing.clone(),
                 private_instances: Default::default(),
+                has_shared_storage: config.has_shared_storage,
                 n_done: 0,
             };
             tokio::task::spawn_local(worker.work())
@@ -103,6 +105,7 @@ async fn run_simulation(seed: u64) -> Outcome {
         n_acknowledged_jobs: u64::try_from(injector.cluster.state().jobs.len()).unwrap_or(u64::MAX),
         n_checked_submissions: u64::try_from(history.len()).unwrap_or(u64::MAX),
         n_master_terms: injector.cluster.n_terms(),
+        n_direct_switchovers: injector.cluster.guests().n_direct_switchovers(),
         violations,
         digest: injector.cluster.trace_digest(),
     }

@@ -11,7 +11,8 @@ use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
 use gantry_model::messages::JOB_WAIT_MAX;
 use gantry_model::opcodes::{
-    JobStatus, NewJob, OpCode, OpCommon, OpRequest, RebootType, ReplaceMode, TestNext,
+    InstanceFailover, InstanceMigrate, JobStatus, NewJob, OpCode, OpCommon, OpRequest, RebootType,
+    ReplaceMode, TestNext,
 };
 use gantry_wire::{AskError, ErrorChain, NotDelivered};
 use tokio::sync::watch;
@@ -40,6 +41,8 @@ pub(super) struct Worker {
     /// Set when the client must not start any more operations.
     pub(super) closing: watch::Receiver<bool>,
     pub(super) private_instances: [PrivateInstance; N_PRIVATE_INSTANCES],
+    /// Whether the instances can run on every node.
+    pub(super) has_shared_storage: bool,
     pub(super) n_done: u64,
 }
 
@@ -50,9 +53,11 @@ enum Operation {
     Startup,
     Shutdown,
     Reboot,
-    /// A live migration to the secondary node.
+    /// A live migration to another node.
     Migrate,
-    /// The instance is stopped, and then started on the secondary node.
+    /// The cleanup after an interrupted migration.
+    CleanUp,
+    /// The instance is stopped, and then started on another node.
     Failover,
     Grow,
     /// Replaces replicas, or converts or moves the disks. This may not suit the disk template.
@@ -61,7 +66,8 @@ enum Operation {
 }
 
 impl Operation {
-    const ALL: [Self; 9] = [
+    /// The operations on instances with local or mirrored disks.
+    const ON_LOCAL_STORAGE: [Self; 9] = [
         Self::ChangeDisks,
         Self::Create,
         Self::Startup,
@@ -72,6 +78,32 @@ impl Operation {
         Self::Grow,
         Self::Remove,
     ];
+
+    /// The operations on instances with shared storage. Migrations are the most frequent.
+    const ON_SHARED_STORAGE: [Self; 12] = [
+        Self::Create,
+        Self::Startup,
+        Self::Startup,
+        Self::Shutdown,
+        Self::Reboot,
+        Self::Failover,
+        Self::CleanUp,
+        Self::CleanUp,
+        Self::Migrate,
+        Self::Migrate,
+        Self::Migrate,
+        Self::Migrate,
+    ];
+
+    /// Like [`Self::draw`], for shared storage. A failed migration does not change the expected
+    /// state, so a running instance also gets the operations that repair it.
+    fn draw_on_shared_storage(rng: &mut SimRng, known: PrivateInstance) -> Self {
+        match (known.exists, known.is_up) {
+            (Belief::No, _) => Self::Create,
+            (Belief::Yes, Belief::No) => Self::Startup,
+            _ => rng.choose(&Self::ON_SHARED_STORAGE).unwrap_or(Self::Create),
+        }
+    }
 
     /// Draws an operation that suits the instance's expected state, so that most jobs succeed.
     fn draw(rng: &mut SimRng, known: PrivateInstance) -> Self {
@@ -89,7 +121,7 @@ impl Operation {
                 Self::Grow,
                 Self::Remove,
             ],
-            _ => &Self::ALL,
+            _ => &Self::ON_LOCAL_STORAGE,
         };
         rng.choose(sensible).unwrap_or(Self::Create)
     }
@@ -109,6 +141,7 @@ impl Operation {
             }
             Self::Create => ops::create(name, primary).into(),
             Self::Migrate => ops::migrate(name).into(),
+            Self::CleanUp => InstanceMigrate { cleanup: true, ..ops::migrate(name) }.into(),
             Self::Failover => ops::failover(name).into(),
             Self::Grow => ops::grow(name).into(),
             Self::ChangeDisks => match rng.below(6) {
@@ -128,6 +161,27 @@ impl Operation {
         }
     }
 
+    /// Like [`Self::opcode`], for shared storage. `other` is the target of a migration or failover.
+    fn opcode_on_shared_storage(
+        self,
+        name: &str,
+        primary: MachineNumber,
+        other: MachineNumber,
+        rng: &mut SimRng,
+    ) -> OpCode {
+        let target_node = Some(ops::node_name(other));
+        match self {
+            Self::Create => ops::create_diskless(name, primary).into(),
+            Self::Migrate => InstanceMigrate { target_node, ..ops::migrate(name) }.into(),
+            Self::Failover => InstanceFailover { target_node, ..ops::failover(name) }.into(),
+            // A cleanup must also be safe if the operator names the wrong node.
+            Self::CleanUp if rng.chance(500) => {
+                InstanceMigrate { cleanup: true, target_node, ..ops::migrate(name) }.into()
+            }
+            _ => self.opcode(name, primary, other, rng),
+        }
+    }
+
     /// Returns the instance's expected state after this operation has ended with `status`.
     fn expected_state(self, known: PrivateInstance, status: JobStatus) -> PrivateInstance {
         let maybe = |known| if known == Belief::No { Belief::No } else { Belief::Maybe };
@@ -141,7 +195,7 @@ impl Operation {
             }
             // These operations do not change the admin state.
             (
-                Self::Migrate | Self::Failover | Self::Grow | Self::ChangeDisks,
+                Self::Migrate | Self::CleanUp | Self::Failover | Self::Grow | Self::ChangeDisks,
                 JobStatus::Success,
             ) => PrivateInstance { exists: Belief::Yes, ..known },
             (Self::Shutdown, JobStatus::Success) => {
@@ -151,7 +205,10 @@ impl Operation {
             // The instance may exist, because one that fails to start is kept.
             (Self::Create, _) => PrivateInstance { exists: Belief::Maybe, is_up: Belief::Maybe },
             // Only a removal deletes an existing instance.
-            (Self::Migrate | Self::Failover | Self::Grow | Self::ChangeDisks, _) => known,
+            (
+                Self::Migrate | Self::CleanUp | Self::Failover | Self::Grow | Self::ChangeDisks,
+                _,
+            ) => known,
             (Self::Startup | Self::Shutdown | Self::Reboot, _) => {
                 PrivateInstance { exists: known.exists, is_up: maybe(known.exists) }
             }
@@ -182,10 +239,12 @@ impl Worker {
         let index = self.rng.below(N_PRIVATE_INSTANCES);
         let name = format!("own{}-{index}", self.number);
         let known = self.private_instances[index];
-        let operation = Operation::draw(&mut self.rng, known);
-        let primary = self.random_machine();
-        let other = self.random_machine();
-        let op = operation.opcode(&name, primary, other, &mut self.rng);
+        let operation = if self.has_shared_storage {
+            Operation::draw_on_shared_storage(&mut self.rng, known)
+        } else {
+            Operation::draw(&mut self.rng, known)
+        };
+        let op = self.build_opcode(operation, &name);
         let status = match self.submit(op).await {
             SubmitOutcome::Job(job) => self.wait_for_job(job).await,
             SubmitOutcome::Refused => JobStatus::Canceled,
@@ -203,12 +262,26 @@ impl Worker {
 
     async fn work_on_shared(&mut self) {
         let name = format!("shared{}", self.rng.below(N_SHARED_INSTANCES));
-        let operation = self.rng.choose(&Operation::ALL).unwrap_or(Operation::Create);
-        let primary = self.random_machine();
-        let other = self.random_machine();
-        let op = operation.opcode(&name, primary, other, &mut self.rng);
+        let operations: &[Operation] = if self.has_shared_storage {
+            &Operation::ON_SHARED_STORAGE
+        } else {
+            &Operation::ON_LOCAL_STORAGE
+        };
+        let operation = self.rng.choose(operations).unwrap_or(Operation::Create);
+        let op = self.build_opcode(operation, &name);
         if let SubmitOutcome::Job(job) = self.submit(op).await {
             self.wait_for_job(job).await;
+        }
+    }
+
+    /// Builds the opcode of an operation, with random nodes.
+    fn build_opcode(&mut self, operation: Operation, name: &str) -> OpCode {
+        let primary = self.random_machine();
+        let other = self.random_machine();
+        if self.has_shared_storage {
+            operation.opcode_on_shared_storage(name, primary, other, &mut self.rng)
+        } else {
+            operation.opcode(name, primary, other, &mut self.rng)
         }
     }
 
@@ -230,7 +303,12 @@ impl Worker {
     async fn submit_and_cancel(&mut self) {
         let name = format!("shared{}", self.rng.below(N_SHARED_INSTANCES));
         let machine = self.random_machine();
-        let SubmitOutcome::Job(job) = self.submit(ops::create(&name, machine).into()).await else {
+        let create = if self.has_shared_storage {
+            ops::create_diskless(&name, machine)
+        } else {
+            ops::create(&name, machine)
+        };
+        let SubmitOutcome::Job(job) = self.submit(create.into()).await else {
             return;
         };
         tokio::time::sleep(self.rng.between(Duration::ZERO, Duration::from_millis(200))).await;

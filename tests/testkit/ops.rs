@@ -53,6 +53,16 @@ pub fn mirrored(op: InstanceCreate, secondary: MachineNumber) -> InstanceCreate 
     }
 }
 
+/// Like [`create`], but without disks, so that the instance can run on every node.
+#[must_use]
+pub fn create_diskless(name: &str, primary: MachineNumber) -> InstanceCreate {
+    InstanceCreate {
+        disk_template: DiskTemplate::Diskless,
+        disks: Vec::new(),
+        ..create(name, primary)
+    }
+}
+
 /// Like [`create`], but copies `image` onto the disk.
 #[must_use]
 pub fn create_from_image(name: &str, primary: MachineNumber, image: &Path) -> InstanceCreate {

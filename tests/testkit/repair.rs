@@ -35,6 +35,16 @@ fn is_partly_migrated(
         || backends.disks.iter().any(is_shared)
 }
 
+/// How many cleanups an interrupted migration needs. Each one handles one other node, and on shared
+/// storage several migrations may have left guests on different nodes.
+fn count_cleanups(state: &ClusterState, instance: &Instance, backends: &BackendSnapshot) -> usize {
+    if !instance.disk_template.is_reachable_everywhere() {
+        return 1;
+    }
+    let primary = fake_backend_name(&state.name_of_node(instance.primary));
+    backends.guests_of(instance).filter(|guest| guest.node != primary).count()
+}
+
 /// A snapshot of the fake hypervisor's guests and the fake storage's disks.
 struct BackendSnapshot {
     running: Vec<FakeGuestInfo>,
@@ -62,7 +72,8 @@ fn repair_ops(
     let is_up = instance.admin_state == AdminState::Up;
     let guest_repairs = if is_up && executes {
         if is_partly_migrated(state, instance, backends) {
-            vec![InstanceMigrate { cleanup: true, ..ops::migrate(name) }.into()]
+            let cleanup = OpCode::from(InstanceMigrate { cleanup: true, ..ops::migrate(name) });
+            vec![cleanup; count_cleanups(state, instance, backends)]
         } else {
             Vec::new()
         }

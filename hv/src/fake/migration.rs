@@ -226,6 +226,7 @@ impl DirectSwitchover for FakeHypervisor {
             let guest = store.incoming_guest(node, instance, epoch)?;
             if guest.is_some_and(|guest| guest.memory_received) {
                 store.resume(node, instance)?;
+                store.count_direct_switchover();
             }
             Ok(())
         }))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use gantry_host::{Blocking, Injector, Inline, RecordStore, Records, run_blocking};
@@ -157,6 +158,7 @@ struct Inner {
     blocking: Arc<dyn Blocking>,
     injector: Injector<FakeEffect>,
     outages: Outages,
+    n_direct_switchovers: AtomicU64,
     watches: Mutex<BTreeMap<String, Weak<Subscription>>>,
     consoles: Mutex<BTreeMap<(String, InstanceUuid), Arc<ConsoleHub>>>,
 }
@@ -194,6 +196,7 @@ impl FakeGuestStore {
             blocking,
             injector: Injector::default(),
             outages: Outages::new(BTreeMap::new()),
+            n_direct_switchovers: AtomicU64::new(0),
             watches: Mutex::default(),
             consoles: Mutex::default(),
         };
@@ -204,6 +207,12 @@ impl FakeGuestStore {
     #[must_use]
     pub fn injector(&self) -> &Injector<FakeEffect> {
         &self.inner.injector
+    }
+
+    /// How many guests the signal of a direct switchover has resumed in this process.
+    #[must_use]
+    pub fn n_direct_switchovers(&self) -> u64 {
+        self.inner.n_direct_switchovers.load(Ordering::Relaxed)
     }
 
     pub(super) fn outages(&self) -> &Outages {
@@ -402,11 +411,25 @@ impl LockedStore<'_, '_> {
         self.put(&format!("violation.{number:08}"), &text.to_owned())
     }
 
+    pub(super) fn count_direct_switchover(&self) {
+        self.guest_store.inner.n_direct_switchovers.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Creates a guest. If the instance already has one, records a violation and proceeds.
     pub(super) fn create(&mut self, node: &str, spec: &GuestSpec) -> io::Result<()> {
         let instance = spec.instance;
         for other in self.nodes_with(instance)? {
             let epoch = spec.epoch;
+            // A start does not wait for every node to which a guest has ever migrated. What remains
+            // there is harmless if it holds no disk: resuming it is a violation of its own.
+            let is_harmless = self.guest(&other, instance)?.is_some_and(|old| {
+                (old.incoming || old.migrated_away)
+                    && old.spec.epoch < epoch
+                    && old.spec.disks.is_empty()
+            });
+            if is_harmless && other != node {
+                continue;
+            }
             self.record_violation(&format!(
                 "guest {instance} (epoch {epoch}) made on {node} while it exists on {other}"
             ))?;

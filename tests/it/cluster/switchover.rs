@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use gantry_host::{CrashPoint, HookAction};
 use gantry_hv::fake::FakeEffect;
-use gantry_model::config::DiskTemplate;
-use gantry_model::opcodes::{InstanceCreate, InstanceMigrate, JobStatus};
+use gantry_model::opcodes::{InstanceMigrate, JobStatus};
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;
 use gantry_tests::{JobEnd, MachineNumber, SimCluster, ops};
@@ -18,12 +17,7 @@ const TARGET: MachineNumber = MachineNumber(3);
 
 async fn with_diskless_web1() -> SimCluster {
     let cluster = SimCluster::new(1, 3).await;
-    let create = InstanceCreate {
-        disk_template: DiskTemplate::Diskless,
-        disks: Vec::new(),
-        ..ops::create("web1", SOURCE)
-    };
-    cluster.client().run_ok(create).await;
+    cluster.client().run_ok(ops::create_diskless("web1", SOURCE)).await;
     cluster
 }
 
