@@ -279,7 +279,12 @@ impl KvmHypervisor {
                 // The guest exists, and an unresponsive monitor must not make it look down.
                 let instance = attached.instance();
                 tracing::warn!(%instance, %error, "a guest's monitor does not answer");
-                GuestState::Running
+                // If one that waits for its memory seemed to run, a cleanup would stop its source.
+                if self.is_incoming(attached).await? {
+                    GuestState::Arriving
+                } else {
+                    GuestState::Running
+                }
             }
         };
         let mut report = attached.report(state);

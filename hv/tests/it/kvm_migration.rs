@@ -317,6 +317,19 @@ async fn hang(hv: &dyn Hypervisor, spec: &GuestSpec) {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
+async fn an_incoming_guest_whose_qemu_hangs_is_not_reported_as_running() {
+    let mut pair = KvmPair::new();
+    let (spec, disks) = pair.guest();
+    let [_, new] = pair.hypervisors();
+    let target = new.capabilities().live_migration.expect("kvm moves guests");
+    target.accept(&spec, &disks).await.expect("accepted");
+    hang(&*new, &spec).await;
+    assert_eq!(query_state(&*new, &spec).await, GuestState::Arriving);
+    new.kill(spec.instance).await.expect("killed");
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_migration_can_be_canceled_while_its_qemu_hangs() {
     let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
