@@ -111,7 +111,12 @@ impl KvmHypervisor {
         let non_live_reason = find_non_live_reason(&attached.record())?.map(str::to_owned);
         let compatible_versions = compatible_versions(&version);
         let machine = machine.map(str::to_owned);
-        let Some(report) = self.query_report(attached).await? else { return Ok(None) };
+        let Some(mut report) = self.query_report(attached).await? else { return Ok(None) };
+        // The report says "running" if the monitor does not answer. A guest that has left must not
+        // migrate again: the rollback would resume it, although it may run on its first target.
+        if attached.execute(QueryStatus).await?.status == RunState::Postmigrate {
+            report.state = GuestState::Moved;
+        }
         if report.state == GuestState::Paused {
             check_not_quiesced(attached)?;
         }
