@@ -1,6 +1,7 @@
 //! Tests of creating, using, stopping and reopening an embedded cluster.
 
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use gantry_embed::DaemonError;
@@ -10,6 +11,9 @@ use gantry_embed::prelude::*;
 
 /// Only a failing test waits this long.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A query that was forwarded to a hung master is repeated after this time.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn web1() -> InstanceName {
     "web1".parse().expect("a name")
@@ -99,5 +103,48 @@ async fn the_hook_has_seen_a_node_when_the_start_returns() {
     // Spawning also shows that the future can move between threads.
     let cluster = tokio::spawn(builder.start()).await.expect("no panic").expect("starts");
     assert_eq!(*started.lock().expect("no panic"), ["node1"]);
+    cluster.shutdown().await.expect("stops");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_whose_control_thread_hangs_is_replaced() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let systems = Arc::new(Mutex::new(BTreeMap::new()));
+    let seen_by_hook = Arc::clone(&systems);
+    let builder = EmbeddedCluster::builder(directory.path()).on_node_start(move |node| {
+        let mut systems = seen_by_hook.lock().expect("no panic");
+        systems.insert(node.file().name.clone(), node.system().clone());
+    });
+    let cluster = builder.with_nodes(3).start().await.expect("starts");
+    let three_voters = async {
+        loop {
+            let info = cluster.client().query_cluster().await.expect("answers");
+            if info.raft_members.voters.len() == 3 {
+                return info.master.name;
+            }
+        }
+    };
+    let master = tokio::time::timeout(EVENT_TIMEOUT, three_voters).await.expect("all nodes vote");
+    let other = cluster.nodes().iter().find(|node| node.name != master).expect("there are three");
+    let client = Client::discover(&other.state_dir, None).await.expect("connects");
+
+    let (release, released) = mpsc::channel::<()>();
+    let mut systems = std::mem::take(&mut *systems.lock().expect("no panic"));
+    drop(systems[&master].spawn_task(async move {
+        let _sender_dropped = released.recv();
+    }));
+    systems.clear();
+    let takeover = async {
+        loop {
+            let answer = tokio::time::timeout(QUERY_TIMEOUT, client.query_cluster()).await;
+            if matches!(answer, Ok(Ok(info)) if info.master.name != master) {
+                return;
+            }
+        }
+    };
+    tokio::time::timeout(EVENT_TIMEOUT, takeover).await.expect("another node becomes the master");
+
+    drop(release);
+    client.close(QUERY_TIMEOUT).await;
     cluster.shutdown().await.expect("stops");
 }
