@@ -29,6 +29,8 @@ pub struct MemoryReservations {
     default_maxmem: u32,
     /// The `maxmem` of each instance that is marked up.
     by_node: OrdMap<NodeUuid, Arc<MemoryTable>>,
+    /// The total `maxmem` of the instances that are marked down, which any start may reserve.
+    down_mib: OrdMap<NodeUuid, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -103,19 +105,32 @@ impl MemoryReservations {
     }
 
     fn reserve(&mut self, instance: &Instance) {
+        let maxmem = self.maxmem(instance);
         if instance.admin_state == AdminState::Up {
-            let maxmem = instance.beparams.maxmem.unwrap_or(self.default_maxmem);
             let table = self.by_node.entry(instance.primary).or_default();
-            Arc::make_mut(table).set(instance.uuid, Some(MiB(u64::from(maxmem))));
+            Arc::make_mut(table).set(instance.uuid, Some(maxmem));
+        } else if instance.admin_state == AdminState::Down {
+            *self.down_mib.entry(instance.primary).or_default() += maxmem.0;
         }
     }
 
     fn release(&mut self, instance: &Instance) {
+        if instance.admin_state == AdminState::Down {
+            let maxmem = self.maxmem(instance);
+            let total_mib = self.down_mib.remove(&instance.primary).unwrap_or_default();
+            if total_mib > maxmem.0 {
+                self.down_mib.insert(instance.primary, total_mib - maxmem.0);
+            }
+        }
         let Some(table) = self.by_node.get_mut(&instance.primary) else { return };
         Arc::make_mut(table).set(instance.uuid, None);
         if table.is_empty() {
             self.by_node.remove(&instance.primary);
         }
+    }
+
+    fn maxmem(&self, instance: &Instance) -> MiB {
+        MiB(u64::from(instance.beparams.maxmem.unwrap_or(self.default_maxmem)))
     }
 
     fn reservation(&self, instance: InstanceUuid, maxmem: MiB) -> Reservation {
@@ -207,6 +222,29 @@ pub fn is_covered_by_reservation(
 ) -> bool {
     let left_by_others = free_memory_for(state, node, info, instance.uuid, MiB(u64::MAX));
     needed <= min_memory(state, instance) && needed <= left_by_others
+}
+
+/// Returns the most that [`reserved_memory`] may become on the instance's primary node, if a start
+/// that needs `needed` cannot compete with other starts there.
+///
+/// That is the case if it needs at most its `maxmem`, and all instances of the node, up or down,
+/// can have their `maxmem` at once. Otherwise the result is `None`.
+#[must_use]
+pub fn limit_for_parallel_start(
+    state: &ClusterState,
+    info: &NodeInfo,
+    instance: &Instance,
+    needed: MiB,
+) -> Option<MiB> {
+    let node = instance.primary;
+    let reservations = MemoryReservations::new(state);
+    let down_mib = reservations.down_mib.get(&node).copied().unwrap_or_default();
+    // A guest that has less than its `maxmem` gets all of it if it is started again.
+    let unfulfilled = reservations.unfulfilled(node, info).into_iter();
+    let at_maxmem = unfulfilled.map(|other| Reservation { minmem: other.maxmem, ..other });
+    let spare_mib = info.memory_free.0.checked_sub(outstanding_mib(at_maxmem, info))?;
+    let limit = MiB(reservations.total_maxmem(node).0.saturating_add(spare_mib));
+    (needed <= reservations.maxmem(instance) && down_mib <= spare_mib).then_some(limit)
 }
 
 /// Returns the reserved memory, in MiB, that the guests do not have yet.
@@ -329,6 +367,19 @@ mod tests {
         assert!(is_covered(1_700, 700));
         assert!(!is_covered(1_699, 700));
         assert!(!is_covered(5_000, 701));
+    }
+
+    #[test]
+    fn starts_are_parallel_only_if_all_instances_can_have_their_maximum() {
+        let limit = |memory_free, needed| {
+            let (mut state, info) = node_with(&[1], &[(1, 800)], memory_free);
+            let started = Arc::make_mut(state.instances.get_mut(&instance_id(2)).expect("added"));
+            started.admin_state = AdminState::Up;
+            limit_for_parallel_start(&state, &info, &state.instances[&instance_id(3)], MiB(needed))
+        };
+        assert_eq!(limit(3_200, 1_000), Some(MiB(4_000)));
+        assert_eq!(limit(3_199, 1_000), None);
+        assert_eq!(limit(9_000, 1_001), None);
     }
 
     #[test]

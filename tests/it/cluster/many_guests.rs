@@ -1,11 +1,13 @@
-//! Tests that a node with many guests sends no more per start, and still accounts for its memory.
+//! Tests of many guests on one node: the cost of a start, parallel starts, and their memory.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use gantry_link::sim::{TraceEvent, TraceKind};
+use gantry_model::config::DiskTemplate;
 use gantry_model::errors::FaultCode;
-use gantry_model::opcodes::InstanceCreate;
+use gantry_model::ids::JobId;
+use gantry_model::opcodes::{InstanceCreate, OpCode};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 use gantry_wire::NodeId;
@@ -87,5 +89,70 @@ fn memory_is_counted_exactly_after_the_node_or_the_master_has_restarted() {
             client.run_ok(ops::shutdown("spare")).await;
             client.run_ok(ops::startup("small0")).await;
         }
+    });
+}
+
+/// Creates stopped instances, and submits their starts at once.
+async fn start_together(cluster: &SimCluster, n_instances: u32, memory_mib: u32) -> Vec<JobId> {
+    let names: Vec<String> = (0..n_instances).map(|number| format!("web{number}")).collect();
+    for name in &names {
+        let mut op = InstanceCreate { start: false, ..create(name, memory_mib) };
+        // Such a start keeps its lock on the node until its guest runs.
+        op.beparams.minmem = Some(memory_mib - 1);
+        cluster.client().run_ok(op).await;
+    }
+    cluster.guests().injector().set_latency(Duration::from_secs(1));
+    let starts = names.iter().map(|name| ops::startup(name));
+    cluster.client().submit_ops(starts).await.expect("accepted")
+}
+
+#[test]
+fn starts_on_a_node_with_enough_memory_overlap() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        let jobs = start_together(&cluster, 8, 1024).await;
+        for job in &jobs {
+            cluster.client().wait(*job).await.expect_success();
+        }
+        let records = cluster.client().query_jobs(jobs).await.expect("an answer");
+        let last_locked = records.iter().map(|record| record.ops[0].exec.expect("it ran")).max();
+        let first_ended = records.iter().map(|record| record.end.expect("it ended")).min();
+        assert!(last_locked < first_ended, "{last_locked:?} {first_ended:?}");
+        cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn of_simultaneous_starts_exactly_those_that_fit_succeed() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        // The node's 48 GiB are enough for four.
+        let mut codes = Vec::new();
+        for job in start_together(&cluster, 7, 10 * 1024).await {
+            codes.extend(cluster.client().wait(job).await.fault.map(|fault| fault.code));
+        }
+        assert_eq!(codes, [FaultCode::InsufficientResources; 3]);
+        cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn a_start_and_a_creation_without_disks_never_get_the_same_memory() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        let client = cluster.client();
+        client.run_ok(InstanceCreate { start: false, ..create("old", 32 * 1024) }).await;
+        let diskless = InstanceCreate {
+            disk_template: DiskTemplate::Diskless,
+            disks: Vec::new(),
+            ..create("new", 32 * 1024)
+        };
+        let both: [OpCode; 2] = [diskless.into(), ops::startup("old").into()];
+        let mut codes = Vec::new();
+        for job in client.submit_ops(both).await.expect("accepted") {
+            codes.extend(client.wait(job).await.fault.map(|fault| fault.code));
+        }
+        assert_eq!(codes, [FaultCode::InsufficientResources]);
+        cluster.assert_invariants().await;
     });
 }

@@ -7,18 +7,20 @@ use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Serial};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
 use gantry_model::rpc::calls::InstanceResume;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::rpc::report::GuestState;
+use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
 use crate::steps::growth::PendingGrowths;
 use crate::steps::mirror::Replicas;
 use crate::steps::{cdrom, fence, guest};
-use crate::{Hook, HookEnv, HookStates, LogicalUnit};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage};
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -41,6 +43,9 @@ pub struct Plan {
     offline: bool,
     /// Whether the new run reserves all memory of the guest, so that the node can be released.
     reserves_memory: bool,
+    /// The most memory that may be reserved on the node once the instance is up. `None` if the
+    /// guest may compete with other starts for memory.
+    memory_limit: Option<MiB>,
     /// The secondary replicas to activate.
     secondary: Option<Replicas>,
     /// Steps that remove what a migration left on other nodes.
@@ -65,6 +70,7 @@ impl Plan {
             is_up: instance.admin_state == AdminState::Up,
             offline: false,
             reserves_memory: false,
+            memory_limit: None,
             secondary: None,
             leftovers: Vec::new(),
             iso_steps: Vec::new(),
@@ -100,7 +106,11 @@ impl LogicalUnit for InstanceStartup {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        guest::instance_then_node_locks(stage, state, &self.instance_name, false)
+        let instance = guest::find(state, &self.instance_name)?;
+        Ok(match stage {
+            0 => first_stage([(LockName::instance(&self.instance_name), LockMode::Exclusive)]),
+            _ => last_stage([(LockName::node_res(instance.primary), LockMode::Shared)]),
+        })
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -168,6 +178,8 @@ impl LogicalUnit for InstanceStartup {
         Ok(Plan {
             reserves_memory: will_be_up
                 && guest::is_memory_reservable(state, facts, instance, &spec),
+            memory_limit: guest::limit_for_parallel_start(state, facts, instance, &spec)
+                .filter(|_| will_be_up),
             paused: is_running && report.is_some_and(|report| report.state.is_resumable()),
             is_arriving: report.is_some_and(|report| report.state == GuestState::Arriving),
             is_running,
@@ -184,6 +196,12 @@ impl LogicalUnit for InstanceStartup {
             growths: PendingGrowths::new(state, instance, node.uuid),
             ..Plan::config_only(spec, instance, node)
         })
+    }
+
+    fn needs_exclusive_node(&self, plan: &Plan) -> bool {
+        let starts_guest = !plan.offline && !plan.is_running;
+        let takes_disk_space = !plan.iso_steps.is_empty() || !plan.growths.steps(&[]).is_empty();
+        starts_guest && (plan.memory_limit.is_none() || takes_disk_space)
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -225,7 +243,12 @@ impl LogicalUnit for InstanceStartup {
             change: start,
         };
         steps.extend(growths);
-        let begin = Step::new("begin a new run of the instance", StepAction::change(begin));
+        // Creations without disks share the node too, and the check may not have seen them. They
+        // leave an instance that is already up its memory.
+        let limit = plan.memory_limit.filter(|_| !plan.is_up);
+        let check = limit.map(|limit| ConfigDelta::MemoryCheck { node: plan.node.uuid, limit });
+        let deltas = [begin].into_iter().chain(check).collect();
+        let begin = Step::new("begin a new run of the instance", StepAction::Config(deltas));
         steps.push(if plan.reserves_memory {
             guest::release_node(begin, &plan.spec)
         } else {

@@ -29,7 +29,8 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 pub(crate) use self::admission::{
-    check_can_run, check_fits_on_node, check_memory, is_memory_reservable, release_node,
+    check_can_run, check_fits_on_node, check_memory, is_memory_reservable,
+    limit_for_parallel_start, release_node,
 };
 use super::firmware;
 use crate::steps::mirror::Replicas;

@@ -17,7 +17,7 @@ use crate::samples::{startup, with_former_node, with_offline_node, with_user_dow
 fn locks_are_the_instance_and_then_the_resources_of_its_node() {
     let locks = Fixture::with_instance().locks(startup());
     assert_eq!(locks[0], ["cluster/BGL Hold(Shared)", "instance/web1 Hold(Exclusive)"]);
-    assert_eq!(locks[1..], [["node-res/node2 Hold(Exclusive)"]]);
+    assert_eq!(locks[1..], [["node-res/node2 Hold(Shared)"]]);
 }
 
 // covers: I5
@@ -232,4 +232,20 @@ fn the_node_is_released_only_if_all_memory_of_the_guest_is_reserved() {
     let mut beparams = BackendOverrides::default();
     beparams.set("maxmem", "300").expect("valid");
     assert!(!releases_node(InstanceStartup { beparams, ..startup() }));
+}
+
+#[test]
+fn the_node_is_shared_only_if_the_guest_cannot_compete_for_memory() {
+    let is_exclusive = |fixture: &Fixture, op: InstanceStartup| {
+        fixture.check(&op.into()).expect("not refused").needs_exclusive_node
+    };
+    let stopped = Fixture::with_instance();
+    assert!(!is_exclusive(&stopped, startup()));
+    assert!(is_exclusive(&stopped, InstanceStartup { no_remember: true, ..startup() }));
+    let mut beparams = BackendOverrides::default();
+    beparams.set("maxmem", "300").expect("valid");
+    assert!(is_exclusive(&stopped, InstanceStartup { beparams, ..startup() }));
+    let mut running = Fixture::with_running();
+    running.info.memory_free = MiB(0);
+    assert!(!is_exclusive(&running, startup()));
 }

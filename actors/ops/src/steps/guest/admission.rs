@@ -99,13 +99,32 @@ pub(crate) fn is_memory_reservable(
     instance: &Instance,
     spec: &GuestSpec,
 ) -> bool {
-    // Huge pages are not reserved.
-    if matches!(&spec.hvparams, HvParams::Kvm(params) if !params.mem_path.is_empty()) {
+    if may_use_huge_pages(spec) {
         return false;
     }
     facts.answer(instance.primary, &memory_query(facts, instance.primary)).is_some_and(|info| {
         memory::is_covered_by_reservation(state, instance.primary, info, instance, spec.memory)
     })
+}
+
+/// Returns the node's limit for reservations, if this guest cannot compete with other starts for
+/// memory. `instance` must have its stored parameters.
+pub(crate) fn limit_for_parallel_start(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    spec: &GuestSpec,
+) -> Option<MiB> {
+    if may_use_huge_pages(spec) {
+        return None;
+    }
+    let info = facts.answer(instance.primary, &memory_query(facts, instance.primary))?;
+    memory::limit_for_parallel_start(state, info, instance, spec.memory)
+}
+
+/// Whether the guest may take huge pages, which are not reserved.
+fn may_use_huge_pages(spec: &GuestSpec) -> bool {
+    matches!(&spec.hvparams, HvParams::Kvm(params) if !params.mem_path.is_empty())
 }
 
 /// Makes the step that reserves a guest's memory release the lock on the node's resources. Other
