@@ -102,6 +102,7 @@ impl ClusterState {
             }),
         };
         self.reservation_cache.update(&self.instances, self.cluster.as_deref());
+        self.instance_index.update(&self.instances);
         outcome.unwrap_or_else(Applied::Refused)
     }
 

@@ -22,6 +22,7 @@ mod grants;
 mod groups;
 mod history;
 mod images;
+mod instance_index;
 mod job_control;
 mod journal;
 pub mod level;
@@ -74,6 +75,7 @@ pub use history::{
     EmittedRecord, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord,
 };
 use imbl::{OrdMap, OrdSet};
+pub use instance_index::InstanceIndex;
 pub use level::{LevelTooLow, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
 #[cfg(feature = "next-version")]
 pub use level::{NEXT_LEVEL, NEXT_LEVELS};
@@ -213,6 +215,9 @@ pub struct ClusterState {
     /// Derived from `instances`. Read it through [`crate::memory::MemoryReservations`].
     #[serde(skip)]
     pub reservation_cache: ReservationCache,
+    /// Derived from `instances`. Methods such as [`Self::instances_with_address`] read it.
+    #[serde(skip)]
+    pub instance_index: InstanceIndex,
 }
 
 impl ClusterState {

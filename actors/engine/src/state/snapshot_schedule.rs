@@ -171,9 +171,8 @@ impl ClusterState {
     /// from earlier calls.
     #[must_use]
     pub fn scheduled_snapshot_jobs(&self, now: Timestamp) -> Vec<NewJob> {
-        if self.has_ended()
-            || !self.instances.values().any(|instance| has_active_snapshot_schedule(instance))
-        {
+        let mut instances = self.instances_with_snapshot_schedule();
+        if self.has_ended() || instances.is_empty() {
             return Vec::new();
         }
         let latest = latest_jobs(self);
@@ -193,11 +192,6 @@ impl ClusterState {
         };
         let common = OpCommon { reason: vec![reason], ..OpCommon::default() };
         // Those that have waited longest come first, so that frequent schedules starve nobody.
-        let mut instances: Vec<_> = self
-            .instances
-            .values()
-            .filter(|instance| has_active_snapshot_schedule(instance))
-            .collect();
         instances.sort_by_key(|instance| instance.mtime);
         let mut jobs = Vec::new();
         for instance in instances {
@@ -220,9 +214,7 @@ impl ClusterState {
     pub fn snapshot_schedule_problems(&self, now: Timestamp) -> Vec<(InstanceName, String)> {
         let latest = latest_jobs(self);
         let mut problems = Vec::new();
-        for instance in
-            self.instances.values().filter(|instance| has_active_snapshot_schedule(instance))
-        {
+        for instance in self.instances_with_snapshot_schedule() {
             let previous = latest.get(&instance.name).copied().unwrap_or_default();
             if let Some(problem) = describe_problem(instance, previous, now) {
                 problems.push((instance.name.clone(), problem));

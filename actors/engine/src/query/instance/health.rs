@@ -77,8 +77,7 @@ pub fn disconnected_instances(
             && disks.any(|(_, trouble)| trouble.is_some_and(DiskProblem::is_replication_broken))
             && instance.nodes().all(is_reachable)
     };
-    let mirrored =
-        state.instances.values().map(AsRef::as_ref).filter(|instance| instance.secondary.is_some());
+    let mirrored = state.instances_with_secondary().into_iter();
     mirrored.filter(is_cut_off).map(|instance| instance.uuid).collect()
 }
 

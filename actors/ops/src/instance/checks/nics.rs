@@ -1,6 +1,6 @@
 //! Builds and checks new and changed NICs: their networks, and unique MAC and IP addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
@@ -230,7 +230,7 @@ impl NicBuilder<'_> {
     /// Returns the addresses that other instances have given up, but whose guests may still use.
     fn former_addresses(&self, network: &Network) -> BTreeMap<Address, InstanceName> {
         let mut former = BTreeMap::new();
-        for other in self.state.instances.values() {
+        for other in self.state.instances_with_former_addresses() {
             for (uuid, address) in &other.former_addresses {
                 if *uuid == network.uuid && Some(other.uuid) != self.instance {
                     former.insert(*address, other.name.clone());
@@ -253,12 +253,12 @@ impl NicBuilder<'_> {
             ))
         })?;
         // Nodes may have joined since the network was added.
-        let cluster_addresses: Vec<_> = self.state.cluster_addresses().collect();
+        let cluster_addresses: BTreeSet<_> = self.state.cluster_addresses().collect();
         let former = self.former_addresses(network);
         let is_free = |address: &Address| {
-            !cluster_addresses.contains(address)
+            self.state.address_owner(network.uuid, *address).is_none()
+                && !cluster_addresses.contains(address)
                 && !former.contains_key(address)
-                && self.state.address_owner(network.uuid, *address).is_none()
                 && !has_address(others, network, *address)
         };
         let free = network.allocatable_addresses(subnet).addresses().find(is_free);
@@ -313,7 +313,8 @@ impl NicBuilder<'_> {
         let link = defaults.nic_parameters(nic).link;
         let mut connected =
             state.networks.values().filter(|network| defaults.connection(network.uuid).is_some());
-        let mut others = state.instances.values().filter(|other| Some(other.uuid) != self.instance);
+        let users = state.instances_with_address(ip).into_iter();
+        let mut others = users.filter(|other| Some(other.uuid) != self.instance);
         let conflicts = |other: &Nic, node| {
             other.addresses().any(|other_ip| other_ip == ip)
                 && state
