@@ -3,12 +3,14 @@
 //! This is a thin shell around [`Watcher`](gantry_engine::state::Watcher): it passes in the
 //! observed state, then submits the resulting jobs and logs the errors. The watcher can be paused.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gantry_engine::query::{disconnected_instances, down_instances};
-use gantry_engine::state::{Command, WatcherEffect};
+use gantry_engine::state::{ClusterState, Command, WatcherEffect};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{InstanceUuid, Revision};
 use gantry_model::messages::PauseWatcher;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_runtime::{Context, Handler, Reply};
@@ -23,6 +25,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause is a year. A longer one is probably given in the wrong unit.
 const PAUSE_MAX: Millis = Millis(366 * 24 * 3600 * 1000);
 
+/// The result of the last search for instances that are down, and what it was derived from.
+pub(super) struct DownInstances {
+    revision: Revision,
+    observed_version: u64,
+    instances: BTreeSet<InstanceUuid>,
+}
+
 impl ClusterActor {
     /// Checks the instances periodically while this actor runs.
     pub(super) fn watch_instances(&self, ctx: &mut Context<Self>) {
@@ -33,9 +42,27 @@ impl ClusterActor {
         .detach();
     }
 
+    /// The search visits every instance, so it is only repeated after a log entry or a report that
+    /// can change its result.
+    fn find_down_instances(&mut self, state: &ClusterState) -> BTreeSet<InstanceUuid> {
+        if let Some(last) = &self.last_down
+            && last.revision == state.revision
+            && last.observed_version == self.observed_version
+        {
+            return last.instances.clone();
+        }
+        let instances = down_instances(state, &self.observed);
+        self.last_down = Some(DownInstances {
+            revision: state.revision,
+            observed_version: self.observed_version,
+            instances: instances.clone(),
+        });
+        instances
+    }
+
     fn restart_down_instances(&mut self, ctx: &mut Context<Self>) {
         let state = self.context.state();
-        let down = down_instances(&state, &self.observed);
+        let down = self.find_down_instances(&state);
         let effects = self.watcher.step(&state, &down, self.context.now());
         // A start connects the replicas too.
         let disconnected = &disconnected_instances(&state, &self.observed) - &down;
