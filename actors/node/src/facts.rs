@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub(crate) use self::last_measurement::LastMeasurement;
-use self::last_measurement::{AGE_MAX, REUSE_GUESTS_MIN};
+use self::last_measurement::{AGE_MAX, REUSE_GUESTS_MIN, ReturnedMemory};
 pub(crate) use self::sent_tables::SentTables;
 use crate::actors::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT};
 use crate::calls::{
@@ -76,14 +76,12 @@ pub(crate) async fn gather(
 async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGuests) -> Fact {
     let answer = match &query {
         FactQuery::Node => measure_node(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
-        FactQuery::NodeMemory => {
-            measure_memory(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node)
-        }
+        FactQuery::NodeMemory => measure_for_start(&env, known_guests).await.map(Fact::Node),
         FactQuery::NodeSince { base, with_storage } => {
             let measured = if *with_storage {
                 measure_node(&env, known_guests, VERSION_TIMEOUT).await
             } else {
-                measure_memory(&env, known_guests, VERSION_TIMEOUT).await
+                measure_for_start(&env, known_guests).await
             };
             measured.map(|mut info| {
                 env.sent_tables.lock().reduce(&mut info, *base);
@@ -376,7 +374,7 @@ pub(crate) async fn measure_node(
     guests: KnownGuests,
     version_timeout: Duration,
 ) -> Result<NodeInfo, Fault> {
-    let info = measure_memory(env, guests, version_timeout).await?;
+    let info = measure_memory(env, guests, ReturnedMemory::Measured, version_timeout).await?;
     let storage = env.storage_actors.measure().await;
     Ok(NodeInfo {
         pools: storage.pools,
@@ -386,10 +384,17 @@ pub(crate) async fn measure_node(
     })
 }
 
+/// Answers [`FactQuery::NodeMemory`]. Shortly after a guest has ended, the free memory may be a
+/// little too low.
+async fn measure_for_start(env: &NodeEnv, guests: KnownGuests) -> Result<NodeInfo, Fault> {
+    measure_memory(env, guests, ReturnedMemory::MeasuredIfSignificant, VERSION_TIMEOUT).await
+}
+
 /// Like [`measure_node`], without the storage.
 async fn measure_memory(
     env: &NodeEnv,
     guests: KnownGuests,
+    returned: ReturnedMemory,
     version_timeout: Duration,
 ) -> Result<NodeInfo, Fault> {
     if guests.count() < REUSE_GUESTS_MIN {
@@ -401,13 +406,14 @@ async fn measure_memory(
     let machine = env.measure_machine("measure the node").await?;
     let huge_free = MiB::from_bytes_floor(machine.memory_huge_free_bytes);
     let began = Instant::now();
-    if let Some(info) = reuse_measurement(env, &guests, huge_free, began) {
+    if let Some(info) = reuse_measurement(env, &guests, returned, huge_free, began) {
         return Ok(info);
     }
     let info = measure_each_guest(env, guests.clone(), version_timeout).await?;
     // A job must not miss a hypervisor that was still being probed.
     if info.hypervisors.len() == env.hypervisor_actors.all().len() {
-        *env.last_measurement.lock() = Some(LastMeasurement { began, guests, info: info.clone() });
+        let last = LastMeasurement { began, guests, info: info.clone(), unmeasured: MiB(0) };
+        *env.last_measurement.lock() = Some(last);
     }
     Ok(info)
 }
@@ -415,14 +421,15 @@ async fn measure_memory(
 fn reuse_measurement(
     env: &NodeEnv,
     guests: &KnownGuests,
+    returned: ReturnedMemory,
     huge_free: MiB,
     now: Instant,
 ) -> Option<NodeInfo> {
     let mut last = env.last_measurement.lock();
     let updated = last.take()?.update(guests, huge_free, now)?;
-    let info = updated.info.clone();
+    let info = updated.answer(returned);
     *last = Some(updated);
-    Some(info)
+    info
 }
 
 /// Like [`measure_memory`], but never reuses a measurement.
