@@ -4,6 +4,9 @@
 //! wait for it anyway. If it waits here, all such proposals share one wake-up of the Raft thread,
 //! one pass through openraft's main loop and one flush on the leader. A proposal to an idle log is
 //! passed on at once. Each proposal remains an entry of its own.
+//!
+//! A commit costs the members far more than an entry does. While many jobs propose entries, a batch
+//! therefore also waits a moment for those that the previous commit has just let continue.
 
 use std::time::Duration;
 
@@ -20,6 +23,14 @@ const QUEUE_MAX: usize = 8_192;
 /// How long the next batch waits for the commit of the previous one. A lower value splits batches
 /// on an ordinary disk. A higher one delays proposals while commits are slow, as on a long link.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(10);
+
+/// How long a busy log collects proposals after a commit. A lower value causes more and smaller
+/// commits; a higher one leaves the jobs waiting while the CPU is idle.
+const COMMIT_DELAY: Duration = Duration::from_millis(2);
+
+/// The log is busy if this many proposals were in the last commit or arrived during it. With a
+/// lower value, a few commands that run at the same time would wait for nothing.
+const BUSY_PROPOSALS_MIN: usize = 5;
 
 /// A proposal that Raft has not seen yet. If it is dropped, its proposer's channel is closed.
 pub(crate) struct QueuedProposal {
@@ -63,6 +74,9 @@ pub(super) async fn run(raft: Raft, mut queue: mpsc::Receiver<QueuedProposal>) {
         if let Some(last) = commits.last_mut() {
             // The proposers handle the outcome.
             let _outcome = tokio::time::timeout(COMMIT_WAIT_MAX, last).await;
+        }
+        if commits.len() + queue.len() >= BUSY_PROPOSALS_MIN {
+            tokio::time::sleep(COMMIT_DELAY).await;
         }
     }
 }
