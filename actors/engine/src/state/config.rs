@@ -307,8 +307,8 @@ impl ClusterState {
             return Ok(());
         }
         let text = format!(
-            "not enough memory on node {}: instances that were created at the same time have \
-             taken it",
+            "not enough memory on node {}: instances that were created or started at the same \
+             time have taken it",
             self.name_of_node(node)
         );
         refuse(FaultCode::InsufficientResources, text)
