@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 
-use crate::{idle_actor, quinn_peer, remote_ask, udp_peer};
+use crate::{bare_voters, idle_actor, quinn_peer, remote_ask, udp_peer};
 
 /// Runs the peer that `args`, the arguments after `serve`, select. Returns when stdin is closed.
 ///
@@ -20,6 +20,9 @@ pub fn serve(args: &[String]) -> anyhow::Result<()> {
     match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["udp"] => udp_peer::serve(),
         ["quinn", dir] => quinn_peer::serve(Path::new(dir)),
+        ["follower", path, record_bytes] => {
+            bare_voters::serve(Path::new(path), record_bytes.parse()?)
+        }
         ["actor", dir] => remote_ask::serve(Path::new(dir)),
         ["idle", implementation, n] => idle_actor::serve(implementation, n.parse()?),
         other => bail!("cannot serve {other:?}"),

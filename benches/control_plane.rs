@@ -117,7 +117,7 @@ async fn run_pass(program: &Path, options: &Options) -> anyhow::Result<Vec<Figur
 }
 
 /// Returns the median of each figure over all passes. `theirs` is empty if there is no baseline.
-fn combine_passes(ours: &[Vec<Figure>], theirs: &[Vec<Figure>]) -> Vec<Figure> {
+pub(crate) fn combine_passes(ours: &[Vec<Figure>], theirs: &[Vec<Figure>]) -> Vec<Figure> {
     let mut figures = Vec::new();
     for (index, first) in ours.first().into_iter().flatten().enumerate() {
         let samples = |passes: &[Vec<Figure>]| -> Vec<f64> {

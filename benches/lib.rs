@@ -7,6 +7,7 @@
 //! percentiles. `README.md` says how `RESULTS.md` is generated from them.
 
 mod backups;
+mod bare_voters;
 mod child;
 mod clone;
 mod config_write;
@@ -30,6 +31,7 @@ mod local_ask;
 mod local_fixture;
 mod local_tell;
 mod locks_1000;
+mod lower_bounds;
 mod migration;
 mod placement;
 mod quinn_peer;
@@ -54,6 +56,7 @@ pub use results::{ResultsDir, RunRecord};
 /// All benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "control_plane", run: control_plane::run },
+    Benchmark { name: "lower_bounds", run: lower_bounds::run },
     Benchmark { name: "local_tell", run: local_tell::run },
     Benchmark { name: "local_ask", run: local_ask::run },
     Benchmark { name: "idle_actor", run: idle_actor::run },

@@ -5,6 +5,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use gantry_link::identity::{CertificateAuthority, ClusterUuid};
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::child::{PeerProcess, cpu_us, print_to_parent, wait_for_parent};
+use crate::daemon_fixture::{block_on, create_bench_dir};
 use crate::remote_ask::{MessageCost, Record};
 
 const ALPN: &[u8] = b"bench/1";
@@ -127,6 +129,76 @@ fn for_each_frame(
     Ok(used)
 }
 
+/// Creates a certificate authority in `dir`, and the configuration of a client that it has signed.
+fn create_client_config(dir: &Path) -> anyhow::Result<quinn::ClientConfig> {
+    let ca = CertificateAuthority::create(CLUSTER, now_unix_s()?)?;
+    std::fs::write(dir.join(CA_FILE), ca.to_pem())?;
+    let (chain, key) = issue_certificate(&ca)?;
+    let mut tls = rustls::ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(SignatureOnly))
+        .with_client_auth_cert(chain, key)?;
+    tls.alpn_protocols = vec![ALPN.to_vec()];
+    Ok(quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?)))
+}
+
+/// Starts a server that trusts the certificate authority in `dir`.
+fn start_server(dir: &Path) -> anyhow::Result<PeerProcess> {
+    PeerProcess::start(&["quinn", dir.to_str().context("the path is not UTF-8")?])
+}
+
+/// Sends two servers a request at every `interval`, `n` times. Returns the mean CPU usage of the
+/// three endpoints, in milliseconds per second.
+pub(crate) fn measure_heartbeat_cpu(interval: Duration, n: usize) -> anyhow::Result<f64> {
+    let dir = create_bench_dir()?;
+    let config = create_client_config(dir.path())?;
+    let servers = [start_server(dir.path())?, start_server(dir.path())?];
+    let total_cpu_us = || -> anyhow::Result<f64> {
+        Ok(cpu_us(std::process::id())? + servers[0].cpu_us()? + servers[1].cpu_us()?)
+    };
+    block_on(async {
+        let endpoint = Endpoint::client(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+        let mut streams = Vec::new();
+        for server in &servers {
+            let addr = server.first_line.parse()?;
+            let connection = endpoint.connect_with(config.clone(), addr, "any.bench")?.await?;
+            streams.push(connection.open_bi().await?);
+        }
+        // The end of the handshake and the discovery of the MTU must not count.
+        send_heartbeats(&mut streams, interval, 2).await?;
+        let before_us = total_cpu_us()?;
+        let started_at = Instant::now();
+        // Spawned, because a root future would poll the event queue on every wake-up.
+        let sender = tokio::spawn(async move {
+            send_heartbeats(&mut streams, interval, n).await.map(|()| streams)
+        });
+        let _open_streams = sender.await??;
+        let used_ms = (total_cpu_us()? - before_us) / 1e3;
+        Ok(used_ms / started_at.elapsed().as_secs_f64() / (servers.len() + 1) as f64)
+    })
+}
+
+async fn send_heartbeats(
+    streams: &mut [(SendStream, RecvStream)],
+    interval: Duration,
+    n: usize,
+) -> anyhow::Result<()> {
+    let mut request = Vec::new();
+    put_frame(&mut request, &Record::new(0))?;
+    let mut input = Vec::new();
+    for _ in 0..n {
+        for (send, _) in streams.iter_mut() {
+            send.write_all(&request).await?;
+        }
+        for (_, recv) in streams.iter_mut() {
+            receive(recv, &mut input, 1).await?;
+        }
+        tokio::time::sleep(interval).await;
+    }
+    Ok(())
+}
+
 pub(crate) struct QuinnPeer {
     runtime: Runtime,
     streams: Option<(SendStream, RecvStream)>,
@@ -136,18 +208,8 @@ pub(crate) struct QuinnPeer {
 
 impl QuinnPeer {
     pub(crate) fn start(dir: &Path) -> anyhow::Result<Self> {
-        let ca = CertificateAuthority::create(CLUSTER, now_unix_s()?)?;
-        std::fs::write(dir.join(CA_FILE), ca.to_pem())?;
-        let server =
-            PeerProcess::start(&["quinn", dir.to_str().context("a path that is no text")?])?;
-        let (chain, key) = issue_certificate(&ca)?;
-        let mut tls = rustls::ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(SignatureOnly))
-            .with_client_auth_cert(chain, key)?;
-        tls.alpn_protocols = vec![ALPN.to_vec()];
-        let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
+        let config = create_client_config(dir)?;
+        let server = start_server(dir)?;
         let runtime = build_runtime()?;
         let addr = server.first_line.parse()?;
         let (endpoint, streams) = runtime.block_on(async {

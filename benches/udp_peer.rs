@@ -9,7 +9,7 @@ use crate::child::{PeerProcess, print_to_parent, wait_for_parent};
 use crate::harness::time_us;
 
 /// Loopback does not lose packets, so a timeout means that the server has died.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PACKET_BYTES: usize = 128;
 
