@@ -227,8 +227,9 @@ pub fn is_covered_by_reservation(
 /// Returns the most that [`reserved_memory`] may become on the instance's primary node, if a start
 /// that needs `needed` cannot compete with other starts there.
 ///
-/// That is the case if it needs at most its `maxmem`, and all instances of the node, up or down,
-/// can have their `maxmem` at once. Otherwise the result is `None`.
+/// That is the case if its reservation covers `needed`, and all instances of the node can have
+/// their `maxmem` at once. Those that are down do not count if this one is already up, because
+/// their starts respect its reservation. Otherwise the result is `None`.
 #[must_use]
 pub fn limit_for_parallel_start(
     state: &ClusterState,
@@ -238,13 +239,22 @@ pub fn limit_for_parallel_start(
 ) -> Option<MiB> {
     let node = instance.primary;
     let reservations = MemoryReservations::new(state);
-    let down_mib = reservations.down_mib.get(&node).copied().unwrap_or_default();
+    let down_mib = if instance.admin_state == AdminState::Up {
+        0
+    } else {
+        reservations.down_mib.get(&node).copied().unwrap_or_default()
+    };
     // A guest that has less than its `maxmem` gets all of it if it is started again.
     let unfulfilled = reservations.unfulfilled(node, info).into_iter();
     let at_maxmem = unfulfilled.map(|other| Reservation { minmem: other.maxmem, ..other });
     let spare_mib = info.memory_free.0.checked_sub(outstanding_mib(at_maxmem, info))?;
     let limit = MiB(reservations.total_maxmem(node).0.saturating_add(spare_mib));
-    (needed <= reservations.maxmem(instance) && down_mib <= spare_mib).then_some(limit)
+    // While the node reports a leftover guest, other jobs leave the instance only its `minmem`.
+    let reserved = match info.memory_guests.get(instance.uuid) {
+        Some(_) => min_memory(state, instance),
+        None => reservations.maxmem(instance),
+    };
+    (needed <= reserved && down_mib <= spare_mib).then_some(limit)
 }
 
 /// Returns the reserved memory, in MiB, that the guests do not have yet.
@@ -380,6 +390,26 @@ mod tests {
         assert_eq!(limit(3_200, 1_000), Some(MiB(4_000)));
         assert_eq!(limit(3_199, 1_000), None);
         assert_eq!(limit(9_000, 1_001), None);
+    }
+
+    #[test]
+    fn instances_that_are_down_do_not_serialize_the_starts_of_those_that_are_up() {
+        let is_parallel = |memory_free, number| {
+            let (state, info) = node_with(&[1, 2], &[], memory_free);
+            let started = &state.instances[&instance_id(number)];
+            limit_for_parallel_start(&state, &info, started, MiB(1_000)).is_some()
+        };
+        assert!(is_parallel(2_000, 1));
+        assert!(!is_parallel(1_999, 1));
+        assert!(!is_parallel(3_000, 3));
+    }
+
+    #[test]
+    fn a_start_that_replaces_a_leftover_guest_is_parallel_only_up_to_its_minimum() {
+        let (state, info) = node_with(&[1], &[(1, 100)], 9_000);
+        let started = &state.instances[&instance_id(1)];
+        assert!(limit_for_parallel_start(&state, &info, started, MiB(700)).is_some());
+        assert!(limit_for_parallel_start(&state, &info, started, MiB(701)).is_none());
     }
 
     #[test]

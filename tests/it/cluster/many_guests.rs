@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use gantry_engine::state::ClusterState;
 use gantry_link::sim::{TraceEvent, TraceKind};
 use gantry_model::config::DiskTemplate;
 use gantry_model::errors::FaultCode;
@@ -92,13 +93,29 @@ fn memory_is_counted_exactly_after_the_node_or_the_master_has_restarted() {
     });
 }
 
+/// Like [`create`], for an instance whose start keeps its lock on the node until its guest runs.
+fn create_with_balloon(name: &str, memory_mib: u32) -> InstanceCreate {
+    let mut op = create(name, memory_mib);
+    op.beparams.minmem = Some(memory_mib - 1);
+    op
+}
+
+/// Asserts that the jobs succeed, and that all had their locks before the first one ended.
+async fn assert_overlap(cluster: &SimCluster, jobs: Vec<JobId>) {
+    for job in &jobs {
+        cluster.client().wait(*job).await.expect_success();
+    }
+    let records = cluster.client().query_jobs(jobs).await.expect("an answer");
+    let last_locked = records.iter().map(|record| record.ops[0].exec.expect("it ran")).max();
+    let first_ended = records.iter().map(|record| record.end.expect("it ended")).min();
+    assert!(last_locked < first_ended, "{last_locked:?} {first_ended:?}");
+}
+
 /// Creates stopped instances, and submits their starts at once.
 async fn start_together(cluster: &SimCluster, n_instances: u32, memory_mib: u32) -> Vec<JobId> {
     let names: Vec<String> = (0..n_instances).map(|number| format!("web{number}")).collect();
     for name in &names {
-        let mut op = InstanceCreate { start: false, ..create(name, memory_mib) };
-        // Such a start keeps its lock on the node until its guest runs.
-        op.beparams.minmem = Some(memory_mib - 1);
+        let op = InstanceCreate { start: false, ..create_with_balloon(name, memory_mib) };
         cluster.client().run_ok(op).await;
     }
     cluster.guests().injector().set_latency(Duration::from_secs(1));
@@ -111,13 +128,34 @@ fn starts_on_a_node_with_enough_memory_overlap() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let jobs = start_together(&cluster, 8, 1024).await;
-        for job in &jobs {
-            cluster.client().wait(*job).await.expect_success();
+        assert_overlap(&cluster, jobs).await;
+        cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn restarts_after_a_reboot_overlap_although_a_stopped_instance_does_not_fit() {
+    simulate(async {
+        let mut cluster = SimCluster::new(1, 2).await;
+        cluster
+            .client()
+            .run_ok(InstanceCreate { start: false, ..create("spare", 32 * 1024) })
+            .await;
+        for name in ["web1", "web2", "web3", "web4"] {
+            cluster.client().run_ok(create_with_balloon(name, 10 * 1024)).await;
         }
-        let records = cluster.client().query_jobs(jobs).await.expect("an answer");
-        let last_locked = records.iter().map(|record| record.ops[0].exec.expect("it ran")).max();
-        let first_ended = records.iter().map(|record| record.end.expect("it ended")).min();
-        assert!(last_locked < first_ended, "{last_locked:?} {first_ended:?}");
+        cluster.lose_power(SECOND, None).await;
+        cluster.guests().injector().set_latency(Duration::from_secs(1));
+        cluster.restart(SECOND).await;
+        let find_starts = |state: &ClusterState| -> Vec<JobId> {
+            let jobs = state.jobs.values();
+            let starts =
+                jobs.filter(|job| matches!(job.ops[0].input.op, OpCode::InstanceStartup(_)));
+            starts.map(|job| job.id).collect()
+        };
+        cluster.wait_for_state("the watcher acts", |state| find_starts(state).len() == 4).await;
+        let jobs = find_starts(&cluster.state());
+        assert_overlap(&cluster, jobs).await;
         cluster.assert_invariants().await;
     });
 }
