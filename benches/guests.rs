@@ -4,15 +4,19 @@
 //! Both Gantry and plain QEMU run the tiny test guest under emulation. A start is complete when
 //! the guest has incremented the boot counter on its disk. Downtime lasts from QEMU's `STOP` event
 //! on the source to `RESUME` on the target. To report these events, both QEMU processes connect an
-//! extra monitor to the harness.
+//! extra monitor to the harness. The lower bounds run QEMU with Gantry's command line, but the
+//! harness controls it.
 
 use std::fs::File;
+use std::io::IoSlice;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use nix::sys::socket::{ControlMessage, MsgFlags, UnixAddr, sendmsg};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -21,6 +25,7 @@ use tokio::time::{Instant, timeout};
 use crate::child::command;
 use crate::daemon_fixture::block_on;
 use crate::harness::{Budget, Figure, Options};
+use crate::replayed_qemu::{QemuCommandLine, ReplayedQemu};
 use crate::voters_fixture::VoterCluster;
 
 pub(crate) const QEMU: &str = "/usr/bin/qemu-system-x86_64";
@@ -76,17 +81,17 @@ impl Drop for PlainQemu {
     }
 }
 
-/// Calls `start`, and returns the milliseconds until the guest has booted and `start`'s result.
+/// Runs `start`, and returns the milliseconds until the guest has booted and `start`'s result.
 async fn time_boot<T>(
     disk: &Path,
-    start: impl FnOnce() -> anyhow::Result<T>,
+    start: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<(f64, T)> {
     let file = File::options().read(true).write(true).open(disk)?;
     let mut counter = [0; 2];
     file.write_all_at(&[IMAGE, &counter].concat(), 0)?;
     file.sync_all()?;
     let started_at = Instant::now();
-    let guest = start()?;
+    let guest = start.await?;
     while counter == [0; 2] {
         ensure!(started_at.elapsed() < TIMEOUT, "the guest did not boot");
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -99,7 +104,15 @@ pub(crate) struct Monitor(BufReader<UnixStream>);
 
 impl Monitor {
     pub(crate) async fn accept(listener: &UnixListener) -> anyhow::Result<Self> {
-        let mut monitor = Self(BufReader::new(timeout(TIMEOUT, listener.accept()).await??.0));
+        Self::negotiate(timeout(TIMEOUT, listener.accept()).await??.0).await
+    }
+
+    async fn connect(socket: &Path) -> anyhow::Result<Self> {
+        Self::negotiate(UnixStream::connect(socket).await?).await
+    }
+
+    async fn negotiate(stream: UnixStream) -> anyhow::Result<Self> {
+        let mut monitor = Self(BufReader::new(stream));
         monitor.wait_for(|message| message.get("QMP").is_some()).await?;
         monitor.send("qmp_capabilities", json!({})).await?;
         monitor.wait_for(|message| message.get("return").is_some()).await?;
@@ -115,6 +128,37 @@ impl Monitor {
     pub(crate) async fn send(&mut self, command: &str, arguments: Value) -> anyhow::Result<()> {
         let line = format!("{}\n", json!({ "execute": command, "arguments": arguments }));
         Ok(self.0.write_all(line.as_bytes()).await?)
+    }
+
+    /// Runs a QMP command, and returns its result. Events that precede the result are lost.
+    pub(crate) async fn execute(&mut self, name: &str, arguments: Value) -> anyhow::Result<Value> {
+        self.send(name, arguments).await?;
+        self.wait_for_result(name).await
+    }
+
+    async fn wait_for_result(&mut self, name: &str) -> anyhow::Result<Value> {
+        let answer = self.wait_for(|message| message.get("event").is_none()).await?;
+        answer.get("return").cloned().with_context(|| format!("{name} failed: {answer}"))
+    }
+
+    /// Gives QEMU a file descriptor, which later commands call `name`.
+    async fn pass_fd(&mut self, name: &str, file: OwnedFd) -> anyhow::Result<()> {
+        let line = format!("{}\n", json!({ "execute": "getfd", "arguments": { "fdname": name } }));
+        sendmsg::<UnixAddr>(
+            self.0.get_ref().as_raw_fd(),
+            &[IoSlice::new(line.as_bytes())],
+            &[ControlMessage::ScmRights(&[file.as_raw_fd()])],
+            MsgFlags::empty(),
+            None,
+        )?;
+        self.wait_for_result("getfd").await.map(drop)
+    }
+
+    async fn enable_migration_capabilities(&mut self, names: &[&str]) -> anyhow::Result<()> {
+        let capabilities: Vec<Value> =
+            names.iter().map(|name| json!({ "capability": name, "state": true })).collect();
+        let arguments = json!({ "capabilities": capabilities });
+        self.execute("migrate-set-capabilities", arguments).await.map(drop)
     }
 
     pub(crate) async fn wait_for(
@@ -139,28 +183,96 @@ impl Monitor {
     }
 }
 
+/// A guest that the harness has booted with Gantry's command line.
+struct ReplayedGuest {
+    qemu: ReplayedQemu,
+    monitor: Monitor,
+    boot_ms: f64,
+}
+
+async fn boot_replayed(
+    command_line: &QemuCommandLine,
+    dir: &Path,
+    disk: &Path,
+) -> anyhow::Result<ReplayedGuest> {
+    let mut qemu = command_line.prepare(dir)?;
+    let start = async {
+        qemu.launch(&[])?;
+        let mut monitor = Monitor::connect(&qemu.run_dir.qmp_socket()).await?;
+        monitor.execute("cont", json!({})).await?;
+        anyhow::Ok(monitor)
+    };
+    let (boot_ms, monitor) = time_boot(disk, start).await?;
+    Ok(ReplayedGuest { qemu, monitor, boot_ms })
+}
+
+/// Migrates a guest with Gantry's command line and protocol, and returns the downtime in
+/// milliseconds. The target stays paused until the source has completed and cannot resume itself.
+async fn time_safe_switchover(
+    command_line: &QemuCommandLine,
+    dir: &Path,
+    disk: &Path,
+) -> anyhow::Result<f64> {
+    let ReplayedGuest { qemu: source_qemu, monitor: mut source, .. } =
+        boot_replayed(command_line, dir, disk).await?;
+    let mut target_qemu = command_line.prepare(dir)?;
+    let incoming = target_qemu.run_dir.incoming_socket();
+    target_qemu.launch(&["-incoming", &format!("unix:{}", incoming.display())])?;
+    let mut target = Monitor::connect(&target_qemu.run_dir.qmp_socket()).await?;
+    target.enable_migration_capabilities(&["return-path", "late-block-activate"]).await?;
+    source.enable_migration_capabilities(&["return-path", "events"]).await?;
+    source.execute("migrate-set-parameters", migration_limits()).await?;
+    // After its chroot, the source cannot open the target's socket itself.
+    let connection = std::os::unix::net::UnixStream::connect(&incoming)?;
+    source.pass_fd("migration", connection.into()).await?;
+    source.send("migrate", json!({ "uri": "fd:migration" })).await?;
+
+    let stopped_at_ms = source.wait_for_event("STOP").await?;
+    let is_completed = |message: &Value| {
+        message["event"] == "MIGRATION" && message["data"]["status"] == "completed"
+    };
+    source.wait_for(is_completed).await.context("wait for the end of the migration")?;
+    target.send("cont", json!({})).await?;
+    let resumed_at_ms = target.wait_for_event("RESUME").await?;
+    source_qemu.stop().await?;
+    target_qemu.stop().await?;
+    Ok(resumed_at_ms - stopped_at_ms)
+}
+
+fn migration_limits() -> Value {
+    json!({ "downtime-limit": 30, "max-bandwidth": 32 << 20 })
+}
+
 async fn measure_start(
     cluster: &GuestCluster,
     disks: [&Path; 2],
+    command_line: &QemuCommandLine,
     n_passes: usize,
-) -> anyhow::Result<Figure> {
+) -> anyhow::Result<Vec<Figure>> {
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
-    // The first start includes the daemon's probe of QEMU.
+    let mut bounds = Vec::new();
+    // The first pass only warms up the caches.
     for _ in 0..=n_passes {
-        ours.push(time_boot(disks[0], || cluster.run("instance startup web")).await?.0);
+        ours.push(time_boot(disks[0], async { cluster.run("instance startup web") }).await?.0);
         cluster.run("instance shutdown --timeout 0 web")?;
-        theirs.push(time_boot(disks[1], || PlainQemu::start(disks[1], &[])).await?.0);
+        theirs.push(time_boot(disks[1], async { PlainQemu::start(disks[1], &[]) }).await?.0);
+        let guest = boot_replayed(command_line, cluster.0.dir(), disks[1]).await?;
+        bounds.push(guest.boot_ms);
+        guest.qemu.stop().await?;
     }
     let figure = Figure::from_passes("start of a guest", "ms", &ours[1..], ("QEMU", &theirs[1..]));
-    Ok(figure.with_budget(Budget::RatioMax(1.25)))
+    let label = "lower bound: start of QEMU with Gantry's options";
+    let bound = Figure::from_passes(label, "ms", &bounds[1..], ("QEMU", &theirs[1..]));
+    Ok(vec![figure.with_budget(Budget::RatioMax(1.25)), bound])
 }
 
 async fn measure_downtime(
     cluster: &GuestCluster,
     disks: [&Path; 2],
+    command_line: &QemuCommandLine,
     n_passes: usize,
-) -> anyhow::Result<Figure> {
+) -> anyhow::Result<Vec<Figure>> {
     let path = cluster.0.dir().join("monitor");
     let listener = UnixListener::bind(&path)?;
     let monitor = format!("unix:{}", path.display());
@@ -168,10 +280,11 @@ async fn measure_downtime(
         0,
         &["instance", "modify", "-H", &format!("kvm_extra=-qmp {monitor}"), "web"],
     )?;
-    time_boot(disks[0], || cluster.run("instance startup web")).await?;
+    time_boot(disks[0], async { cluster.run("instance startup web") }).await?;
     let mut our_source = Monitor::accept(&listener).await?;
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
+    let mut bounds = Vec::new();
     for number in 0..n_passes {
         let mut migrate = command(&crate::daemon_fixture::gantry_binary()?);
         migrate.args(["instance", "migrate", "-f", "-n", cluster.0.name((number + 1) % 2), "web"]);
@@ -184,20 +297,25 @@ async fn measure_downtime(
         );
         our_source = target;
 
-        let _source =
-            time_boot(disks[1], || PlainQemu::start(disks[1], &["-qmp", &monitor])).await?;
+        let source_qemu =
+            time_boot(disks[1], async { PlainQemu::start(disks[1], &["-qmp", &monitor]) }).await?;
         let mut source = Monitor::accept(&listener).await?;
         let uri = format!("unix:{}/incoming{number}", cluster.0.dir().display());
-        let _target = PlainQemu::start(disks[1], &["-qmp", &monitor, "-incoming", &uri])?;
+        let target_qemu = PlainQemu::start(disks[1], &["-qmp", &monitor, "-incoming", &uri])?;
         let mut target = Monitor::accept(&listener).await?;
-        let limits = json!({ "downtime-limit": 30, "max-bandwidth": 32 << 20 });
-        source.send("migrate-set-parameters", limits).await?;
+        source.send("migrate-set-parameters", migration_limits()).await?;
         source.send("migrate", json!({ "uri": uri })).await?;
         theirs.push(target.wait_for_event("RESUME").await? - source.wait_for_event("STOP").await?);
+        drop(target_qemu);
+        drop(source_qemu);
+
+        bounds.push(time_safe_switchover(command_line, cluster.0.dir(), disks[1]).await?);
     }
     cluster.run("instance shutdown --timeout 0 web")?;
     let figure = Figure::from_passes("downtime of a migration", "ms", &ours, ("QEMU", &theirs));
-    Ok(figure.with_budget(Budget::RatioMax(1.5)))
+    let label = "lower bound: downtime of QEMU with a safe switchover";
+    let bound = Figure::from_passes(label, "ms", &bounds, ("QEMU", &theirs));
+    Ok(vec![figure.with_budget(Budget::RatioMax(1.5)), bound])
 }
 
 /// Measures the daemon's memory per guest. Guests stay paused: two cores cannot emulate that many.
@@ -273,10 +391,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         std::fs::copy(&ours, &theirs)?;
         let disks = [ours.as_path(), &theirs];
         let n_passes = options.passes(15);
-        Ok(vec![
-            measure_start(&cluster, disks, n_passes).await?,
-            measure_downtime(&cluster, disks, n_passes).await?,
-            measure_memory(&cluster, options.repeats(N_GUESTS))?,
-        ])
+        cluster.run("instance startup web")?;
+        let command_line = QemuCommandLine::capture(cluster.0.state_dir(0), &ours, &theirs)?;
+        cluster.run("instance shutdown --timeout 0 web")?;
+        let mut figures = measure_start(&cluster, disks, &command_line, n_passes).await?;
+        figures.extend(measure_downtime(&cluster, disks, &command_line, n_passes).await?);
+        figures.push(measure_memory(&cluster, options.repeats(N_GUESTS))?);
+        Ok(figures)
     })
 }

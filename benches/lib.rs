@@ -36,6 +36,7 @@ mod migration;
 mod placement;
 mod quinn_peer;
 mod remote_ask;
+mod replayed_qemu;
 mod results;
 mod scale;
 mod snapshot;

@@ -12,7 +12,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::net::UnixListener;
 use tokio::time::Instant;
 
@@ -151,11 +151,11 @@ impl Fixture {
             "tls-hostname": "localhost",
             "max-bandwidth": 1_u64 << 40,
         });
-        execute(&mut source, "migrate-set-parameters", parameters.clone()).await?;
-        execute(&mut target, "migrate-set-parameters", parameters).await?;
+        source.execute("migrate-set-parameters", parameters.clone()).await?;
+        target.execute("migrate-set-parameters", parameters).await?;
         let address = json!({ "uri": format!("tcp:{}", find_free_address()?) });
-        execute(&mut target, "migrate-incoming", address.clone()).await?;
-        execute(&mut source, "migrate", address).await?;
+        target.execute("migrate-incoming", address.clone()).await?;
+        source.execute("migrate", address).await?;
         target.wait_for(|message| message["event"] == "RESUME").await?;
         source.send("quit", json!({})).await?;
         let source_us = follow_cpu_us(source_pid, &mut source_qemu.0).await?;
@@ -178,7 +178,7 @@ impl Fixture {
     async fn fill_memory(&self, guest: &mut Monitor) -> anyhow::Result<()> {
         // The answer is "Host virtual address for 0x0 (pc.ram) is 0x7f531be00000".
         let arguments = json!({ "command-line": "gpa2hva 0" });
-        let answer = execute(guest, "human-monitor-command", arguments).await?;
+        let answer = guest.execute("human-monitor-command", arguments).await?;
         let digits = answer.as_str().and_then(|text| text.trim().rsplit("0x").next());
         let start = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
         let start = start.with_context(|| format!("no address of the memory in {answer}"))?;
@@ -200,13 +200,6 @@ impl Fixture {
         ensure!(mib >= self.random_mib, "the target has only {mib} MiB of memory");
         Ok(())
     }
-}
-
-/// Runs a QMP command, and returns its result.
-async fn execute(monitor: &mut Monitor, name: &str, arguments: Value) -> anyhow::Result<Value> {
-    monitor.send(name, arguments).await?;
-    let answer = monitor.wait_for(|message| message.get("event").is_none()).await?;
-    answer.get("return").cloned().with_context(|| format!("{name} failed: {answer}"))
 }
 
 /// Waits until `child` has succeeded, and returns the last CPU time that was read for `pid`.
