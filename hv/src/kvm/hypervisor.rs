@@ -220,10 +220,12 @@ impl KvmHypervisor {
             );
             *slot = None;
         }
-        if !self.may_exist(dir).await? {
-            return Ok(None);
-        }
-        let Some(status) = self.in_run_dir(dir, inspect_guest).await? else { return Ok(None) };
+        let had_process = self.scan_processes_once().await?.contains(&dir.instance());
+        let inspect = move |dir: &RunDir| {
+            let has_dir = dir.path().try_exists().map_err(io_error("look for", dir.path()))?;
+            if has_dir || had_process { inspect_guest(dir) } else { Ok(None) }
+        };
+        let Some(status) = self.in_run_dir(dir, inspect).await? else { return Ok(None) };
         match status {
             GuestStatus::Alive { record, process } => {
                 *slot = Some(self.adopt(dir, *record, process).await);
@@ -244,17 +246,8 @@ impl KvmHypervisor {
         Ok(slot.as_ref())
     }
 
-    /// Whether the guest has a run directory or had a process. Reading all command lines takes
+    /// Returns the guests that had a process at the first call. Reading all command lines takes
     /// milliseconds on a large machine, so the process table is scanned only once.
-    async fn may_exist(&self, dir: &RunDir) -> Result<bool, HvError> {
-        let has_dir =
-            |dir: &RunDir| dir.path().try_exists().map_err(io_error("look for", dir.path()));
-        if self.in_run_dir(dir, has_dir).await? {
-            return Ok(true);
-        }
-        Ok(self.scan_processes_once().await?.contains(&dir.instance()))
-    }
-
     async fn scan_processes_once(&self) -> Result<&BTreeSet<InstanceUuid>, HvError> {
         let any_dir = self.run_dir(InstanceUuid(Uuid::nil()));
         self.scanned_instances
