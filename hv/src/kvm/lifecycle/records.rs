@@ -181,7 +181,12 @@ impl RunDir {
         }
         self.write(&self.spec_path(), record)?;
         let ended = self.exit_path();
-        durable::remove(&ended).map_err(io_error("remove", &ended))
+        if record.incoming {
+            return durable::remove(&ended).map_err(io_error("remove", &ended));
+        }
+        // `mark_executing` flushes the directory before the guest executes or its start succeeds.
+        // An earlier power loss has the same result as one just before this removal.
+        remove_file(&ended)
     }
 
     /// Replaces the record of a running guest whose devices change.
