@@ -22,7 +22,7 @@ use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use self::command::{QmpCommand, commands, to_json};
 use self::machine::{QmpCapabilities, QueryStatus, RunState};
@@ -99,6 +99,7 @@ pub struct QmpClient {
     /// Boxed, because even an empty channel allocates 32 slots.
     requests: mpsc::Sender<Box<Request>>,
     close_reason: Arc<OnceLock<QmpError>>,
+    migration_completed: watch::Receiver<bool>,
 }
 
 impl QmpClient {
@@ -134,8 +135,15 @@ impl QmpClient {
         let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
         let (events, event_receiver) = mpsc::channel(EVENTS_MAX);
         let ended = Arc::new(OnceLock::new());
-        let task = ConnectionTask { wire, requests, events, pending: BTreeMap::new(), next_id: 1 };
-        let client = Self { requests: request_sender, close_reason: Arc::clone(&ended) };
+        let migration_completed = watch::Sender::new(false);
+        let client = Self {
+            requests: request_sender,
+            close_reason: Arc::clone(&ended),
+            migration_completed: migration_completed.subscribe(),
+        };
+        let pending = BTreeMap::new();
+        let task =
+            ConnectionTask { wire, requests, events, migration_completed, pending, next_id: 1 };
         tokio::spawn(task.run(ended));
         client.execute(QmpCapabilities, None, timeout).await?;
         Ok((client, event_receiver))
@@ -192,6 +200,15 @@ impl QmpClient {
 
     pub(crate) async fn query_run_state(&self, timeout: Duration) -> Result<RunState, QmpError> {
         Ok(self.execute(QueryStatus, None, timeout).await?.status)
+    }
+
+    /// Returns whether this connection has seen a migration complete, in either direction. The
+    /// receiver changes with each later completion, but never for one that preceded a reply that
+    /// has already arrived.
+    pub(crate) fn watch_migration_completion(&self) -> watch::Receiver<bool> {
+        let mut completed = self.migration_completed.clone();
+        completed.mark_unchanged();
+        completed
     }
 
     fn close_error(&self) -> QmpError {
@@ -292,6 +309,8 @@ struct ConnectionTask {
     wire: JsonStream,
     requests: mpsc::Receiver<Box<Request>>,
     events: mpsc::Sender<QmpEvent>,
+    /// Not part of `events`, which may be handled after later replies.
+    migration_completed: watch::Sender<bool>,
     pending: BTreeMap<u64, oneshot::Sender<Reply>>,
     next_id: u64,
 }
@@ -337,6 +356,9 @@ impl ConnectionTask {
     async fn handle_line(&mut self, mut line: Value) -> Result<(), QmpError> {
         if let Some(name) = line.get("event").and_then(Value::as_str) {
             let event = QmpEvent::parse(name, &line["data"]);
+            if event == QmpEvent::Migration && line["data"]["status"] == "completed" {
+                self.migration_completed.send_replace(true);
+            }
             let _nobody_listens = self.events.send(event).await;
             return Ok(());
         }

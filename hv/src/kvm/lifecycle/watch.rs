@@ -275,6 +275,14 @@ impl AttachedGuest {
         Arc::clone(&self.shared.migration_changed)
     }
 
+    /// See [`QmpClient::watch_migration_completion`]. Without a monitor, the receiver is closed.
+    pub(crate) fn watch_migration_completion(&self) -> watch::Receiver<bool> {
+        match self.monitor() {
+            Ok(monitor) => monitor.watch_migration_completion(),
+            Err(_) => watch::channel(false).1,
+        }
+    }
+
     pub(crate) fn console(&self) -> Result<Console, HvError> {
         let instance = self.instance();
         self.shared.console.as_ref().map(ConsoleHub::open).ok_or(HvError::NoConsole { instance })

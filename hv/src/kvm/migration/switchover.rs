@@ -1,8 +1,8 @@
 //! The target's side of a direct switchover of a KVM guest.
 //!
 //! The target's QEMU must not start the guest when the last byte arrives: the source's QEMU resumes
-//! its own guest if the connection breaks before the acknowledgement reaches it. Only in the state
-//! `postmigrate` does it stay stopped, so the target waits for a signal from the source's daemon.
+//! its own guest if the connection breaks before the acknowledgement reaches it. Only with the status
+//! `completed` does it stay stopped, so the target waits for a signal from the source's daemon.
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
@@ -11,6 +11,7 @@ use super::set_capabilities;
 use crate::contract::migration::DirectSwitchover;
 use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::watch::AttachedGuest;
 use crate::kvm::qmp::machine::{Cont, QueryStatus, RunState};
 use crate::kvm::qmp::migration::Capability;
 use crate::kvm::run_dir::RunDir;
@@ -45,9 +46,7 @@ impl KvmHypervisor {
         let mut slot = slot.lock().await;
         let Some(guest) = self.refresh_slot(&dir, &mut slot).await? else { return Ok(()) };
         // Before the guest is loaded, `cont` would make it start when the last byte arrives.
-        if guest.record().spec.epoch != epoch
-            || guest.execute(QueryStatus).await?.status == RunState::Inmigrate
-        {
+        if guest.record().spec.epoch != epoch || !is_loaded(guest).await? {
             return Ok(());
         }
         if self.in_run_dir(&dir, RunDir::use_permit).await? {
@@ -76,6 +75,13 @@ impl KvmHypervisor {
         *slot = None;
         Ok(())
     }
+}
+
+/// Whether QEMU has left the state `inmigrate`. It announces the completion after that and before
+/// its acknowledgement, so the query is needed only if the event is late or was missed.
+async fn is_loaded(guest: &AttachedGuest) -> Result<bool, HvError> {
+    let has_completed = *guest.watch_migration_completion().borrow();
+    Ok(has_completed || guest.execute(QueryStatus).await?.status != RunState::Inmigrate)
 }
 
 /// Whether a guest of this epoch, which is gone, may have executed.

@@ -92,6 +92,25 @@ async fn events_and_unknown_messages_may_precede_a_reply() {
 }
 
 #[tokio::test]
+async fn only_a_later_completion_counts_for_a_new_migration() {
+    let server = Server::new();
+    let (client, mut events, mut socket) = server.connect_client().await;
+    let mut announce = async |status: &str| {
+        let event = json!({"event": "MIGRATION", "data": {"status": status}});
+        write_line(&mut socket, &event.to_string()).await;
+        events.recv().await.expect("event");
+    };
+    announce("completed").await;
+    let completion = client.watch_migration_completion();
+    for status in ["setup", "active", "device", "failed", "cancelled"] {
+        announce(status).await;
+        assert!(!completion.has_changed().expect("connected"), "{status}");
+    }
+    announce("completed").await;
+    assert!(completion.has_changed().expect("connected"));
+}
+
+#[tokio::test]
 async fn reply_without_a_required_field_is_an_error() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connect_client().await;
