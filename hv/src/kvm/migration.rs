@@ -284,6 +284,9 @@ impl KvmHypervisor {
         if !migration.live {
             attached.execute(Stop).await?;
         }
+        if migration.limits.direct_switchover {
+            attached.expect_switchover();
+        }
         attached.pass_fd(MIGRATION_FD_NAME, file.into()).await?;
         attached.execute(Migrate { uri: &format!("fd:{MIGRATION_FD_NAME}"), resume: false }).await
     }

@@ -46,6 +46,11 @@ const EXIT_RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 /// cached data; a higher value keeps a guest paused longer if its storage hangs.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// How long the pause of a direct switchover stays unreported. The event causes queries and a
+/// report to the master, which would prolong the pause. With a lower value they still do; with a
+/// higher value, a guest that stops for another reason during its migration is noticed later.
+const SWITCHOVER_REPORT_DELAY: Duration = Duration::from_millis(100);
+
 /// A QMP connection and its event stream.
 pub(crate) type Monitor = (QmpClient, mpsc::Receiver<QmpEvent>);
 
@@ -60,6 +65,8 @@ struct Shared {
     stop_requested: AtomicBool,
     /// A one-time password has not been used yet.
     has_ticket: AtomicBool,
+    /// The next stop of the CPUs is probably that of a direct switchover.
+    expects_switchover: AtomicBool,
     /// Notified when the migration status changes.
     migration_changed: Arc<Notify>,
     events: broadcast::Sender<HvEvent>,
@@ -150,6 +157,7 @@ impl KvmHypervisor {
             console: has_console.then(ConsoleHub::new),
             stop_requested: AtomicBool::new(false),
             has_ticket: AtomicBool::new(false),
+            expects_switchover: AtomicBool::new(false),
             migration_changed: Arc::default(),
             events: self.events.clone(),
             exited: watch::Sender::new(false),
@@ -216,6 +224,11 @@ impl AttachedGuest {
     /// Notes that a one-time password was issued, so that the next viewer makes it expire.
     pub(crate) fn mark_ticket_issued(&self) {
         self.shared.has_ticket.store(true, Ordering::Relaxed);
+    }
+
+    /// Delays the event for the next stop of the CPUs by [`SWITCHOVER_REPORT_DELAY`].
+    pub(crate) fn expect_switchover(&self) {
+        self.shared.expects_switchover.store(true, Ordering::Relaxed);
     }
 
     pub(crate) async fn query_run_state(&self) -> Result<RunState, QmpError> {
@@ -405,6 +418,9 @@ impl Watcher {
             QmpEvent::Resume => GuestChange::Resumed,
             // A shutdown also stops the CPUs, but it has already been reported.
             QmpEvent::Stop if self.shut_down => return,
+            QmpEvent::Stop if self.shared.expects_switchover.swap(false, Ordering::Relaxed) => {
+                return self.report_stop_later();
+            }
             QmpEvent::Stop => GuestChange::Stopped,
             QmpEvent::Reset => GuestChange::Reset,
             QmpEvent::BalloonChange => GuestChange::Resized,
@@ -424,6 +440,17 @@ impl Watcher {
             }
         };
         self.send_event(change);
+    }
+
+    fn report_stop_later(&self) {
+        let instance = self.shared.dir.instance();
+        let epoch = self.shared.record().spec.epoch;
+        let events = self.shared.events.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(SWITCHOVER_REPORT_DELAY).await;
+            let change = GuestChange::Stopped;
+            let _no_receiver = events.send(HvEvent { instance, epoch, change });
+        });
     }
 
     fn send_event(&self, change: GuestChange) {
