@@ -52,6 +52,13 @@ pub trait MigrationChannel: Send + Sync {
     /// # Errors
     /// Fails if the endpoint cannot be reached.
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>>;
+
+    /// Announces that the guest is fully sent, and that only [`LiveMigration::resume`] can resume
+    /// it here. A successful [`LiveMigration::migrate`] says the same, so a hypervisor calls this
+    /// only if it knows sooner. It must then leave the guest stopped even if `migrate` fails.
+    fn announce_completion(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
 }
 
 impl MigrationChannel for Endpoint {
@@ -127,7 +134,7 @@ pub trait LiveMigration: Send + Sync {
 
     /// Sends the guest to the endpoint, and returns when it is stopped here and fully sent. A later
     /// call changes nothing. There is no overall timeout, only one for a stalled transfer. If the
-    /// future is dropped, the guest stays here.
+    /// future is dropped before [`MigrationChannel::announce_completion`], the guest stays here.
     ///
     /// # Errors
     /// [`HvError::MigrationCanceled`] if canceled, or another variant such as [`HvError::NotSent`].
@@ -185,9 +192,9 @@ pub trait DirectSwitchover: Send + Sync {
     -> BoxFuture<'_, Result<(), HvError>>;
 
     /// Lets the prepared guest of this epoch execute. Call it only after
-    /// [`LiveMigration::migrate`] has succeeded with [`MigrationLimits::direct_switchover`]. Does
-    /// nothing unless the guest is still incoming: it may since have been paused or sent on. Also
-    /// does nothing before its memory has arrived.
+    /// [`LiveMigration::migrate`] with [`MigrationLimits::direct_switchover`] has succeeded or has
+    /// announced its completion. Does nothing unless the guest is still incoming: it may since have
+    /// been paused or sent on. Also does nothing before its memory has arrived.
     ///
     /// # Errors
     /// Fails if the guest cannot execute. [`LiveMigration::resume`] then tries again.

@@ -19,6 +19,7 @@ use gantry_model::rpc::calls::{CallOutcome, MigrationStage, Recovery};
 use gantry_model::rpc::facts::MovableGuest;
 use gantry_model::rpc::report::GuestState;
 use tokio::net::UnixStream;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::qmp::block::BlockdevSetActive;
@@ -57,7 +58,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// How often QEMU is asked again without a delay when it has completed a migration but has not yet
-/// changed its run state. The guest is paused, and a timer takes longer than that change.
+/// changed its run state. The guest may be paused, and a timer takes longer than that change.
 const IMMEDIATE_POLLS_MAX: u32 = 20;
 
 /// How long QEMU may take to load the received state, normally milliseconds. A lower value fails
@@ -223,23 +224,27 @@ impl KvmHypervisor {
         }
         let stream = channel.open().await?;
         let sent = match self.start_sending(&migration, stream).await {
-            Ok(()) => self.wait_until_sent(&mut migration).await,
+            Ok(completion) => self.wait_until_sent(&mut migration, completion).await,
             Err(error) => Err(error),
         };
-        if sent.is_err()
-            && let Err(error) = self.resume_locally(instance, was_paused).await
-        {
-            // The job resumes the guest when it rolls back, and reports it if that fails, too.
-            tracing::warn!(%instance, %error, "cannot resume a guest after a failed migration");
+        if let Err(cause) = sent {
+            if let Err(error) = self.resume_locally(instance, was_paused).await {
+                // The job resumes the guest when it rolls back, and reports it if that fails, too.
+                tracing::warn!(%instance, %error, "cannot resume a guest after a failed migration");
+            }
+            return Err(cause);
         }
-        sent
+        // From here on the target may execute, so no failure may resume the guest.
+        channel.announce_completion().await;
+        self.wait_until_moved(&migration).await
     }
 
+    /// Returns a receiver that changes when this migration completes.
     async fn start_sending(
         &self,
         migration: &OutgoingMigration,
         stream: UnixStream,
-    ) -> Result<(), HvError> {
+    ) -> Result<watch::Receiver<bool>, HvError> {
         let instance = migration.instance;
         let file = stream.into_std().map_err(|source| HvError::Io {
             attempt: "pass on",
@@ -288,20 +293,31 @@ impl KvmHypervisor {
             attached.expect_switchover();
         }
         attached.pass_fd(MIGRATION_FD_NAME, file.into()).await?;
-        attached.execute(Migrate { uri: &format!("fd:{MIGRATION_FD_NAME}"), resume: false }).await
+        let completion = attached.watch_migration_completion();
+        let uri = format!("fd:{MIGRATION_FD_NAME}");
+        attached.execute(Migrate { uri: &uri, resume: false }).await?;
+        Ok(completion)
     }
 
-    /// Waits until the guest is paused and all its memory has been written to the connection.
-    async fn wait_until_sent(&self, migration: &mut OutgoingMigration) -> Result<(), HvError> {
+    /// Waits until the migration has the status `completed`. QEMU never leaves that status, not
+    /// even for `migrate_cancel`, and it resumes the guest only after other ones.
+    async fn wait_until_sent(
+        &self,
+        migration: &mut OutgoingMigration,
+        mut completion: watch::Receiver<bool>,
+    ) -> Result<(), HvError> {
         let instance = migration.instance;
         let mut last_progress = Progress::default();
         let mut progressed_at = Instant::now();
-        let mut n_immediate_polls = 0;
         loop {
+            let polled = tokio::select! {
+                biased;
+                // If the monitor has reconnected, only the query notices the completion.
+                Ok(()) = completion.changed() => return Ok(()),
+                polled = self.query_migration(instance) => polled?,
+            };
             // An unresponsive QEMU counts as making no progress, so the same timeout applies.
-            let polled = self.query_migration(instance).await?;
             if let Some((info, _)) = &polled {
-                // Also report the progress of a migration that ended before the first poll.
                 if info.progress() != last_progress {
                     last_progress = info.progress();
                     progressed_at = Instant::now();
@@ -311,14 +327,19 @@ impl KvmHypervisor {
                         && info.ram.dirty_sync_count > PASSES_MAX;
                     migration.progress.send_replace(Progress { should_switch, ..last_progress });
                 }
-                if info.status == MigrationStatus::PreSwitchover {
-                    match self.with_guest(instance, switch_over).await {
-                        Ok(()) => continue,
-                        Err(error) => return self.abort_migration(error, instance).await,
+                match &info.status {
+                    MigrationStatus::PreSwitchover => {
+                        match self.with_guest(instance, switch_over).await {
+                            Ok(()) => continue,
+                            Err(error) => return self.abort_migration(error, instance).await,
+                        }
                     }
-                }
-                if self.is_sent(instance, info).await? {
-                    return Ok(());
+                    MigrationStatus::Completed => return Ok(()),
+                    MigrationStatus::Cancelled | MigrationStatus::Failed => {
+                        return Err(info.to_error(instance));
+                    }
+                    // The names of the intermediate states differ between QEMU versions.
+                    _ => {}
                 }
             }
             if migration.timeout.state() == DeadlineState::Canceled {
@@ -331,25 +352,31 @@ impl KvmHypervisor {
                 return self.abort_migration(HvError::NotSent { instance, reason }, instance).await;
             }
             match polled {
-                Some((info, changed)) if info.status != MigrationStatus::Completed => {
+                Some((_, changed)) => {
                     migration.timeout.wait(POLL_INTERVAL, changed.notified()).await;
                 }
-                Some(_) if n_immediate_polls < IMMEDIATE_POLLS_MAX => n_immediate_polls += 1,
-                _ => tokio::time::sleep(FAST_POLL_INTERVAL).await,
+                None => tokio::time::sleep(FAST_POLL_INTERVAL).await,
             }
         }
     }
 
-    /// Returns false while the migration is in progress, and an error if it has failed.
-    async fn is_sent(&self, instance: InstanceUuid, info: &MigrationInfo) -> Result<bool, HvError> {
-        match &info.status {
-            MigrationStatus::Completed => {
-                Ok(self.query_run_state(instance).await? == RunState::Postmigrate)
-            }
-            MigrationStatus::Cancelled | MigrationStatus::Failed => Err(info.to_error(instance)),
-            // The names of the intermediate states differ between QEMU versions.
-            _ => Ok(false),
+    /// Publishes the final progress of a completed migration, and waits for the run state in which
+    /// the guest is reported as moved.
+    async fn wait_until_moved(&self, migration: &OutgoingMigration) -> Result<(), HvError> {
+        let instance = migration.instance;
+        if let Some((info, _)) = self.query_migration(instance).await? {
+            migration.progress.send_replace(info.progress());
         }
+        let started = Instant::now();
+        let mut n_immediate_polls = 0;
+        while self.query_run_state(instance).await? != RunState::Postmigrate {
+            if n_immediate_polls < IMMEDIATE_POLLS_MAX {
+                n_immediate_polls += 1;
+            } else {
+                sleep_or_time_out(instance, started).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Cancels a migration and fails with `cause`. The target then never resumes the guest, even if

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use gantry_hv::conformance::Fixture;
 use gantry_hv::conformance::migration::MigrationFixture;
 use gantry_hv::{
-    DeadlineHandle, Device, Endpoint, HvError, Hypervisor, OutgoingMigration, Progress,
+    DeadlineHandle, Device, Endpoint, HvError, Hypervisor, MigrationChannel, OutgoingMigration,
+    Progress,
 };
 use gantry_model::config::GuestSpec;
 use gantry_model::config::running::Grants;
@@ -16,7 +18,7 @@ use gantry_model::rpc::calls::MigrationLimits;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
 use tokio::io::AsyncReadExt;
-use tokio::net::UnixListener;
+use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 
 use crate::kvm_fixture::KvmFixture;
@@ -304,6 +306,48 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
         assert_eq!((report.state, report.epoch), (GuestState::Running, RunEpoch(5)));
     }
     old.kill(spec.instance).await.expect("killed");
+}
+
+/// A channel that cancels its migration when the hypervisor announces the completion.
+struct LateCancel {
+    endpoint: Endpoint,
+    handle: DeadlineHandle,
+    announced: watch::Sender<bool>,
+}
+
+impl MigrationChannel for LateCancel {
+    fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
+        self.endpoint.open()
+    }
+
+    fn announce_completion(&self) -> BoxFuture<'_, ()> {
+        self.handle.cancel();
+        self.announced.send_replace(true);
+        Box::pin(async {})
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn a_cancel_after_the_announced_completion_does_not_resume_the_source() {
+    let mut pair = KvmPair::new();
+    let (spec, disks) = pair.guest();
+    boot(&pair.0[0], &spec, &disks).await;
+    let [old, new] = pair.hypervisors();
+    let [source, target] = [&old, &new].map(|hv| hv.capabilities().live_migration);
+    let (source, target) = source.zip(target).expect("kvm moves guests");
+    let incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = target.accept(&incoming, &disks).await.expect("accepted");
+    let handle = DeadlineHandle::default();
+    let mut outgoing = outgoing_migration(&spec, true);
+    outgoing.timeout = handle.deadline();
+    outgoing.limits.direct_switchover = true;
+    let channel = LateCancel { endpoint, handle, announced: watch::Sender::new(false) };
+    source.migrate(outgoing, &channel).await.expect("sent");
+    assert!(*channel.announced.borrow());
+    assert_eq!(query_state(&*old, &spec).await, GuestState::Moved);
+    old.kill(spec.instance).await.expect("killed");
+    new.kill(spec.instance).await.expect("killed");
 }
 
 /// Stops the QEMU process of a guest, as a dead file server would.

@@ -2,8 +2,9 @@
 //!
 //! A migration may take hours, so its call returns periodically to report progress. The
 //! hypervisor actor runs the future, and parks it between two calls. Dropping the future closes
-//! the connection and ends the migration, and the guest stays here. Only a post-copy connection
-//! outlives the future, because the guest needs it between calls too.
+//! the connection and ends the migration, and the guest stays here unless the signal of a direct
+//! switchover has been sent. Only a post-copy connection outlives the future, because the guest
+//! needs it between calls too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,9 @@ pub(crate) async fn send(
     let tunnels = Tunnels::new(env, handle);
     let hypervisor = Arc::clone(&handle.hypervisor);
     let (opened, connection) = oneshot::channel();
-    let channel = LinkChannel { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
+    let opened = Mutex::new(Some(opened));
+    let channel =
+        LinkChannel { tunnels, call: call.clone(), opened, signal_stream: Mutex::new(None) };
     let stage = call.stage;
     let start = move |request: OutgoingMigration| -> MigrationFuture {
         match stage {
@@ -55,12 +58,7 @@ pub(crate) async fn send(
             _ => finish_post_copy(hypervisor, request, channel).boxed(),
         }
     };
-    let (signal_stream, outcome) =
-        tokio::join!(open_signal_stream(env, call), handle.send_guest(call, start));
-    if let (Some(stream), SendOutcome::Ended(Ok(()))) = (signal_stream, &outcome) {
-        send_signal(handle, stream).await;
-    }
-    outcome
+    handle.send_guest(call, start).await
 }
 
 /// The migration channel to the target node: a socket for the hypervisor, and a bulk stream.
@@ -68,6 +66,8 @@ struct LinkChannel {
     tunnels: Tunnels,
     call: InstanceMigrate,
     opened: Mutex<Option<oneshot::Sender<(UnixStream, BulkStream)>>>,
+    /// The stream for the signal of a direct switchover, until that is sent.
+    signal_stream: Mutex<Option<BulkStream>>,
 }
 
 impl MigrationChannel for LinkChannel {
@@ -98,6 +98,16 @@ impl MigrationChannel for LinkChannel {
         }
         .boxed()
     }
+
+    fn announce_completion(&self) -> BoxFuture<'_, ()> {
+        async move {
+            let stream = self.signal_stream.lock().take();
+            if let Some(stream) = stream {
+                send_signal(&self.tunnels, stream).await;
+            }
+        }
+        .boxed()
+    }
 }
 
 /// Runs the last stage of post-copy, which sends the remaining memory.
@@ -124,9 +134,14 @@ async fn send_guest(
         return Err(migration_unsupported(hypervisor.kind(), &attempted));
     };
     let tunnels = channel.tunnels.clone();
+    let signal_stream = open_signal_stream(&tunnels, &channel.call).await;
+    *channel.signal_stream.lock() = signal_stream;
     let (failed, has_failed) = oneshot::channel();
     let migrate = async move {
         let sent = migration.migrate(request, &channel).await;
+        if sent.is_ok() {
+            channel.announce_completion().await;
+        }
         // If the hypervisor never opened the channel, dropping it ends the forwarding.
         drop(channel);
         if sent.is_err() {

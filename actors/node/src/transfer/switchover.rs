@@ -14,8 +14,7 @@ use gantry_wire::{Access, ErrorChain};
 
 use crate::actors::hypervisor::{HypervisorHandle, IncomingGuest};
 use crate::bulk::connect;
-use crate::env::NodeEnv;
-use crate::transfer::tunnel::log_failure;
+use crate::transfer::tunnel::Tunnels;
 
 /// Says that the source's guest is stopped, and that only the master can resume it.
 const SIGNAL: &[u8] = &[1];
@@ -33,7 +32,7 @@ impl BulkKind for GuestSwitchover {
 /// Opens the stream for the signal. Returns `None` if the call has no direct switchover, or the
 /// target node cannot be reached.
 pub(crate) async fn open_signal_stream(
-    env: &NodeEnv,
+    tunnels: &Tunnels,
     call: &InstanceMigrate,
 ) -> Option<BulkStream> {
     if !call.limits.direct_switchover {
@@ -41,7 +40,7 @@ pub(crate) async fn open_signal_stream(
     }
     let instance = call.instance;
     let guest = IncomingGuest { instance, epoch: call.epoch };
-    let link = env.link.get();
+    let link = tunnels.link.as_ref();
     match connect::<GuestSwitchover>(link, call.target, &call.target_address, &guest).await {
         Ok(stream) => Some(stream),
         Err(error) => {
@@ -53,12 +52,12 @@ pub(crate) async fn open_signal_stream(
 }
 
 /// Sends the signal. The hypervisor must have reported that the guest has left.
-pub(crate) async fn send_signal(handle: &HypervisorHandle, mut stream: BulkStream) {
+pub(crate) async fn send_signal(tunnels: &Tunnels, mut stream: BulkStream) {
     let written = stream.writer.write(Bytes::from_static(SIGNAL)).await;
-    handle.spawn(log_failure(async move {
+    tunnels.keep_open(async move {
         written?;
         Ok(stream.writer.finish().await?)
-    }));
+    });
 }
 
 /// Waits for the signal, and resumes the guest.
@@ -72,7 +71,7 @@ async fn take_over_on_signal(
     guest: IncomingGuest,
     mut stream: BulkStream,
 ) {
-    // A call that only reports its progress closes the stream without a signal.
+    // A migration that fails or is dropped closes the stream without a signal.
     let Ok(Some(bytes)) = stream.reader.read_without_timeout().await else { return };
     if bytes.as_ref() != SIGNAL {
         return;

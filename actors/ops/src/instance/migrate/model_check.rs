@@ -21,6 +21,8 @@ const NEVER_LOST: &str = "only a crash of QEMU or its machine loses the guest";
 enum Rule {
     /// The source signals only when its QEMU can no longer resume on its own.
     SignalAfterCompletion,
+    /// After its signal, the source's daemon does not resume the guest if the transfer fails.
+    NoResumeAfterSignal,
     /// The target's permit survives a power loss.
     PermitIsFlushed,
     /// A discard fails if the guest may have run.
@@ -169,6 +171,10 @@ enum Action {
     Pause,
     Load,
     Acknowledge,
+    /// The signal leaves before the transfer ends, whatever becomes of its call.
+    Signal,
+    /// The source's daemon gives up and resumes the guest, although QEMU has completed.
+    AbortTransfer,
     EndTransfer,
     UsePermit,
     Continue,
@@ -182,7 +188,7 @@ enum Action {
     CutTargetPower,
 }
 
-const ACTIONS: [Action; 20] = [
+const ACTIONS: [Action; 22] = [
     Action::Execute,
     Action::RecordAnswer,
     Action::FailCall,
@@ -192,6 +198,8 @@ const ACTIONS: [Action; 20] = [
     Action::Pause,
     Action::Load,
     Action::Acknowledge,
+    Action::Signal,
+    Action::AbortTransfer,
     Action::EndTransfer,
     Action::UsePermit,
     Action::Continue,
@@ -376,6 +384,16 @@ impl Model for Switchover {
             Action::Acknowledge if last.ack_in_flight && last.source == Source::Paused => {
                 state.source = Source::Moved;
             }
+            Action::Signal if last.is_transferring && last.source == Source::Moved => {
+                state.signal_sent = true;
+            }
+            Action::AbortTransfer if last.is_transferring && last.source == Source::Moved => {
+                if last.signal_sent && self.has(Rule::NoResumeAfterSignal) {
+                    return None;
+                }
+                state.source = Source::Running;
+                state.break_connection();
+            }
             // This may be a cancel, which can come at any point.
             Action::EndTransfer if last.is_transferring => {
                 let has_left = last.source == Source::Moved;
@@ -447,6 +465,7 @@ fn a_guest_never_runs_twice_and_is_not_lost() {
 fn a_guest_runs_twice_without_any_one_of_the_rules() {
     for rule in [
         Rule::SignalAfterCompletion,
+        Rule::NoResumeAfterSignal,
         Rule::PermitIsFlushed,
         Rule::DiscardProves,
         Rule::RollbackNeedsProof,
