@@ -181,12 +181,17 @@ impl RunDir {
         }
         self.write(&self.spec_path(), record)?;
         let ended = self.exit_path();
-        if record.incoming {
+        if record.incoming || record.paused {
             return durable::remove(&ended).map_err(io_error("remove", &ended));
         }
         // `mark_executing` flushes the directory before the guest executes or its start succeeds.
         // An earlier power loss has the same result as one just before this removal.
         remove_file(&ended)
+    }
+
+    /// Makes all of [`Self::begin_start`] durable, for a start that was interrupted after it.
+    pub(crate) fn flush(&self) -> Result<(), HvError> {
+        durable::sync_parent(&self.exit_path()).map_err(io_error("flush", self.path()))
     }
 
     /// Replaces the record of a running guest whose devices change.

@@ -38,6 +38,7 @@ impl KvmHypervisor {
             if epoch != spec.epoch {
                 return Ok(outcome_for_other_epoch(spec.epoch, epoch));
             }
+            self.in_run_dir(&dir, RunDir::flush).await?;
             let notes = running.record().notes.clone();
             match running.query_run_state().await {
                 Ok(RunState::Prelaunch) if !start.paused => {}
