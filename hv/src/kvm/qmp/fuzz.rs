@@ -44,7 +44,7 @@ fn any_line_is_an_event_an_answer_or_nothing() {
             let (answer, mut answered) = oneshot::channel();
             let pending = BTreeMap::from([(1, answer)]);
             let wire = JsonStream::new(socket);
-            let migration_completed = tokio::sync::watch::Sender::new(false);
+            let migration_completed = watch::Sender::new(false);
             let mut task =
                 ConnectionTask { wire, requests, events, migration_completed, pending, next_id: 2 };
             let taken = task.handle_line(line.clone()).await;
