@@ -1,8 +1,8 @@
 //! The target's side of a direct switchover of a KVM guest.
 //!
 //! The target's QEMU must not start the guest when the last byte arrives: the source's QEMU resumes
-//! its own guest if the connection breaks before the acknowledgement reaches it. Only with the status
-//! `completed` does it stay stopped, so the target waits for a signal from the source's daemon.
+//! its own guest if the connection breaks before the acknowledgement reaches it. It stays stopped
+//! only with the status `completed`, so the target waits for a signal from the source's daemon.
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
