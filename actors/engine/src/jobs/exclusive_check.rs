@@ -4,7 +4,10 @@
 //! job releases the shared lock before it asks for the exclusive one, because two jobs that upgrade
 //! the same lock would deadlock. Nothing is committed, because locks enter the log with the plan.
 
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::locks::{LockChange, LockLevel, LockMode, LockName};
+use gantry_model::jobs::steps::PlanRecord;
+use gantry_model::opcodes::OpCode;
 
 use super::machine::JobMachine;
 use super::protocol::JobEffect;
@@ -18,8 +21,17 @@ impl JobMachine {
             .map(|(name, _)| name)
     }
 
-    pub(super) fn shares_node(&self) -> bool {
-        self.shared_node_locks().next().is_some()
+    /// Whether the check ran under a shared lock, and its result needs the exclusive one.
+    pub(super) fn must_check_exclusively(&self, checked: &Result<PlanRecord, Fault>) -> bool {
+        let is_start =
+            self.op().is_some_and(|request| matches!(request.op, OpCode::InstanceStartup(_)));
+        let needs_exclusive_node = match checked {
+            Ok(plan) => plan.needs_exclusive_node,
+            // A guest that another job is starting counts twice if it has taken its memory and
+            // the node does not list it yet.
+            Err(fault) => is_start && fault.code == FaultCode::InsufficientResources,
+        };
+        needs_exclusive_node && self.shared_node_locks().next().is_some()
     }
 
     pub(super) fn check_again_exclusively(&mut self) -> Vec<JobEffect> {

@@ -344,15 +344,15 @@ impl JobMachine {
         if self.check_attempt == CheckAttempt::Unlocked {
             return self.on_checked_unlocked(checked);
         }
+        if !self.cancel && self.must_check_exclusively(&checked) {
+            return self.check_again_exclusively();
+        }
         let plan = match checked {
             Ok(plan) => plan,
             Err(fault) => return self.fail(fault),
         };
         if self.cancel {
             return self.fail(cancel_fault(self.id));
-        }
-        if plan.needs_exclusive_node && self.shares_node() {
-            return self.check_again_exclusively();
         }
         let op_idx = self.op_number();
         self.pending_facts.push(JobFact::Locks(self.held.clone()));

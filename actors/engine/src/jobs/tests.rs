@@ -5,6 +5,7 @@ mod canceling;
 mod crashes;
 mod driver;
 mod early_release;
+mod exclusive_check;
 mod fake_nodes;
 mod model_check;
 mod normal_path;
