@@ -31,11 +31,17 @@ const HOOKS_VERSION: &str = "2";
 
 /// Lists the pre and post scripts of a hook.
 pub(crate) async fn list_hook_scripts(env: &NodeEnv, hook: &str) -> Result<HookScripts, Fault> {
-    let names = |scripts: Vec<Script>| scripts.into_iter().map(|script| script.name).collect();
-    Ok(HookScripts {
-        pre: names(find_scripts(env, HookPhase::Pre.directory(hook)).await?),
-        post: names(find_scripts(env, HookPhase::Post.directory(hook)).await?),
-    })
+    let scripts = Arc::clone(&env.scripts);
+    let pre = HookPhase::Pre.directory(hook);
+    let post = HookPhase::Post.directory(hook);
+    let list = move || {
+        let names = |directory: &str| {
+            scripts.find(directory).into_iter().map(|script| script.name).collect()
+        };
+        HookScripts { pre: names(&pre), post: names(&post) }
+    };
+    let found = env.run_quick("look for scripts", list).await;
+    found.map_err(|error| pool_fault(&error, &format!("look for the scripts of hook {hook}")))
 }
 
 async fn find_scripts(env: &NodeEnv, directory: String) -> Result<Vec<Script>, Fault> {
