@@ -36,6 +36,10 @@ use crate::scripts::Scripts;
 /// stall; a higher one makes them wait longer for a broken disk.
 const DISK_POOL_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long a queued write waits for a flush in progress before it takes a thread of its own. A
+/// lower value wakes more threads on a slow disk; a higher one delays the errors of a hung disk.
+const FLUSH_TURN_TIMEOUT: Duration = Duration::from_millis(100);
+
 /// How long a quick check waits for a slot in its pool. Such checks take microseconds. A lower
 /// value would lose measurements on a busy node; a higher one only delays results that are stale
 /// anyway.
@@ -95,6 +99,8 @@ pub(crate) struct NodeEnv {
     /// The nodes that the last health check could not connect to.
     pub(crate) unreachable_neighbors: Mutex<Vec<NodeUuid>>,
     journal: Arc<Journal>,
+    /// Held by the call whose thread flushes the journal for all queued writes.
+    flush_turn: tokio::sync::Mutex<()>,
     platform: Platform,
     calls: watch::Sender<usize>,
     closing: AtomicBool,
@@ -144,6 +150,7 @@ impl NodeEnv {
             link: OnceLock::new(),
             unreachable_neighbors: Mutex::default(),
             journal,
+            flush_turn: tokio::sync::Mutex::new(()),
             platform: system.platform().clone(),
             calls: watch::Sender::new(0),
             closing: AtomicBool::new(false),
@@ -162,6 +169,22 @@ impl NodeEnv {
             Ok(outcome) => outcome.map_err(JournalAccessError::Journal),
             Err(error) => Err(JournalAccessError::Pool(error)),
         }
+    }
+
+    /// Commits a queued write. It needs no thread if another call's flush has included it.
+    pub(crate) async fn commit_to_journal<Write: Send + 'static, T: Send + 'static>(
+        &self,
+        name: &'static str,
+        queued: Result<Write, JournalError>,
+        is_flushed: fn(&Write) -> bool,
+        commit: fn(&Journal, Write) -> Result<T, JournalError>,
+    ) -> Result<T, JournalAccessError> {
+        let write = queued.map_err(JournalAccessError::Journal)?;
+        let _turn = tokio::time::timeout(FLUSH_TURN_TIMEOUT, self.flush_turn.lock()).await;
+        if is_flushed(&write) {
+            return commit(&self.journal, write).map_err(JournalAccessError::Journal);
+        }
+        self.run_with_journal(name, move |journal| commit(journal, write)).await
     }
 
     /// The machine's wall-clock time.

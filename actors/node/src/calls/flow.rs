@@ -22,7 +22,7 @@ use gantry_model::rpc::calls::{
 use super::handler;
 use crate::env::{JournalAccessError, NodeEnv};
 use crate::failpoints::CrashAt;
-use crate::journal::{Begin, JournalError};
+use crate::journal::{Begin, Journal, JournalError, QueuedIntent, QueuedWrite};
 
 /// How many times to try writing a result to the journal. With the delays this covers a disk error
 /// of about a second. More would block the guest's other calls while the disk is full; fewer would
@@ -93,8 +93,9 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, CallEnd> {
     call.call.redact_transient_secrets();
     // Queued before the wait for a thread, so that all waiting calls share the next flush.
     let queued = env.journal_memory().queue_intent(call, now);
-    let begun =
-        env.run_with_journal("begin a step", move |journal| journal.commit_intent(queued?)).await;
+    let begun = env
+        .commit_to_journal("begin a step", queued, QueuedIntent::is_flushed, Journal::commit_intent)
+        .await;
     begun.map_err(|error| {
         let attempted = format!("begin step {} ({})", message.step, message.call.wire_name());
         let fault = error.to_fault(&attempted);
@@ -214,8 +215,9 @@ async fn record(env: &NodeEnv, message: &CallNode, result: &StepResult) -> Resul
     let mut tries = 0;
     loop {
         let queued = env.journal_memory().queue_result(step, result);
+        let is_flushed = QueuedWrite::is_flushed;
         let recorded = env
-            .run_with_journal("record a result", move |journal| journal.commit_result(queued?))
+            .commit_to_journal("record a result", queued, is_flushed, Journal::commit_result)
             .await;
         let Err(error) = recorded else { return Ok(()) };
         tries += 1;

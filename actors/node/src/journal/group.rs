@@ -37,6 +37,14 @@ pub struct QueuedWrite<T> {
     value: Arc<Mutex<Option<Result<T, JournalError>>>>,
 }
 
+impl<T> QueuedWrite<T> {
+    /// Whether a flush that included this write has ended, so that committing it does not block.
+    #[must_use]
+    pub fn is_flushed(&self) -> bool {
+        self.ticket.flush_result.lock().is_some()
+    }
+}
+
 /// The database, behind a lock that batches writers.
 pub(super) struct GroupCommit {
     medium: Medium,

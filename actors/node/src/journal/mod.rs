@@ -56,6 +56,14 @@ pub struct QueuedIntent {
     oldest_unfinished_job: JobId,
 }
 
+impl QueuedIntent {
+    /// See [`QueuedWrite::is_flushed`].
+    #[must_use]
+    pub fn is_flushed(&self) -> bool {
+        self.write.is_flushed()
+    }
+}
+
 /// The intent journal. A node's actors share it, and concurrent writers share one flush.
 #[derive(Debug)]
 pub struct Journal {
