@@ -7,9 +7,11 @@
 //!
 //! This module never resumes the guest.
 
+use std::io::IoSlice;
 use std::pin::pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationChannel};
 use gantry_link::{BulkError, BulkReader, BulkStream, BulkWriter};
@@ -23,7 +25,7 @@ use crate::transfer::replies::{PIECE_BYTES_MAX, encode_piece};
 use crate::transfer::tunnel::{log_failure, require_post_copy, run_tunnel};
 
 /// How many chunks of a stream are passed to the hypervisor in one write. A chunk is often a single
-/// packet, so a lower value costs more system calls; a higher one needs a larger buffer.
+/// packet, so a lower value costs more system calls; a higher one holds more packets in memory.
 const BATCH_CHUNKS_MAX: usize = 128;
 
 /// The interval at which a hypervisor that has closed its socket is asked whether the guest has
@@ -188,15 +190,22 @@ async fn forward_to_hypervisor(
         Ok::<_, BulkError>(chunk.map(|bytes| (bytes, reader)))
     });
     let mut batches = pin!(chunks.ready_chunks(BATCH_CHUNKS_MAX));
-    let mut buffer = Vec::new();
     while let Some(batch) = batches.next().await {
-        buffer.clear();
-        for chunk in batch {
-            buffer.extend_from_slice(&chunk?);
-        }
-        socket.write_all(&buffer).await?;
+        let batch: Vec<Bytes> = batch.into_iter().collect::<Result<_, _>>()?;
+        write_chunks(&mut socket, &batch).await?;
     }
     Ok(socket.shutdown().await?)
+}
+
+/// Writes all chunks, without first copying them into one buffer.
+async fn write_chunks(socket: &mut OwnedWriteHalf, chunks: &[Bytes]) -> std::io::Result<()> {
+    let mut slices: Vec<IoSlice<'_>> = chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
+    let mut remaining = slices.as_mut_slice();
+    while !remaining.is_empty() {
+        let n_written = socket.write_vectored(remaining).await?;
+        IoSlice::advance_slices(&mut remaining, n_written);
+    }
+    Ok(())
 }
 
 /// Returns the hypervisor's error message for a guest that exited instead of accepting its memory.
