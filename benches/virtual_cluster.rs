@@ -49,8 +49,20 @@ impl VirtualCluster {
         let mut setup = command(program);
         setup.args(["debug", "vcluster-setup", "-c", &NODES.len().to_string()]);
         read_stdout(setup.arg(cluster.cluster_dir()))?;
+        // Programs differ in the environment that their setup gives to the daemons.
+        cluster.run_script("stop-all")?;
+        cluster.run_script("start-all")?;
+        retry(|| cluster.make_first_node_master()).await?;
         retry(|| cluster.check_reports(1)).await?;
         Ok(cluster)
+    }
+
+    /// Commands run on the first node, and would take longer if it had to forward them.
+    fn make_first_node_master(&self) -> anyhow::Result<()> {
+        if self.run(&["cluster", "getmaster"])?.trim() != node_name(1) {
+            self.run(&["cluster", "master-failover"])?;
+        }
+        Ok(())
     }
 
     /// Runs a command on the first node, and returns its output.
@@ -185,8 +197,10 @@ impl VirtualCluster {
         read_stdout(&mut gantry)
     }
 
+    /// Daemons that the script starts get one heap, as the systemd unit of every program sets.
     fn run_script(&self, name: &str) -> anyhow::Result<()> {
-        read_stdout(&mut command(&self.cluster_dir().join(name))).map(drop)
+        let mut script = command(&self.cluster_dir().join(name));
+        read_stdout(script.env("MALLOC_ARENA_MAX", "1")).map(drop)
     }
 
     /// Fails unless the daemon of node `number` answers, and knows the memory of all nodes.
