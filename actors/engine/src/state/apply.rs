@@ -296,6 +296,7 @@ impl ClusterState {
                     *params = params.redacted().into();
                 }
                 op.steps = Vec::new();
+                op.log.shrink_to_fit();
                 op.rolling_back = None;
             }
         }
