@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
-use crate::build::build_release;
-use crate::process::{command, command_line, run, target_dir};
+use crate::process::{command, command_line, run, run_line, target_dir};
 
 /// The targets of the benchmark `control_plane` are ratios to this commit.
 const BASELINE_COMMIT: &str = "e243848c";
@@ -14,10 +13,10 @@ const BASELINE_VARIABLE: &str = "GANTRY_BENCH_BASELINE";
 
 pub(crate) fn run_benchmarks(arguments: &[String]) -> Result<()> {
     let has_option = |option: &str| arguments.iter().any(|argument| argument == option);
-    let mut harness = command(build_release("gantry-benches")?);
-    if !has_option("--render") {
-        build_release("gantry")?;
-    }
+    // The harness turns on no feature that the program lacks. Alone it would get fewer, and most
+    // crates would be compiled twice.
+    run_line("cargo build --locked --release --package gantry --package gantry-benches")?;
+    let mut harness = command(target_dir().join("release/gantry-benches"));
     if has_option("--write") && std::env::var_os(BASELINE_VARIABLE).is_none() {
         harness.env(BASELINE_VARIABLE, build_baseline()?);
     }
