@@ -133,7 +133,8 @@ impl ClusterState {
                 let op = op_mut(job, *op_idx)?;
                 op.status = *status;
                 op.result = with_follow_ups(op.result.take(), result.clone());
-                op.fault.clone_from(fault);
+                let prerequisite = op.exec.is_none();
+                op.fault = fault.clone().map(|fault| Fault { prerequisite, ..fault });
                 op.end = Some(at);
                 if let (JobStatus::Error | JobStatus::Canceled, Some(fault)) = (status, fault) {
                     end_unfinished_ops(job, *status, fault, at);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
+use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::steps::StepAction;
-use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::messages::{JOB_WAIT_MAX, JobChange, WaitJob, WaitReason};
 use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{Context, Handler, Reply, TimerHandle};
@@ -187,7 +187,7 @@ impl ClusterActor {
         JobChange {
             status: self.status_of(record),
             log,
-            fault: record.ops.iter().find_map(op_fault),
+            fault: record.ops.iter().find_map(|op| op.fault.clone()),
             results: record.ops.iter().map(|op| op.result.clone().unwrap_or_default()).collect(),
             waits_for: self
                 .disconnected_step_node(record)
@@ -209,10 +209,4 @@ impl ClusterActor {
         let name = self.context.state().name_of_node(*node);
         Some(WaitReason::Node { name })
     }
-}
-
-/// The fault of an opcode, marked as a prerequisite failure if execution had not started.
-fn op_fault(op: &OpRecord) -> Option<Fault> {
-    let fault = op.fault.clone()?;
-    Some(Fault { prerequisite: op.exec.is_none(), ..fault })
 }

@@ -44,7 +44,7 @@ fn a_rejected_lock_request_ends_the_job() {
     driver.feed(JobEvent::Locks(Err(fault.clone())));
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.record().ops[0].fault, Some(fault));
+    assert_eq!(driver.record().ops[0].fault, Some(Fault { prerequisite: true, ..fault }));
 }
 
 #[test]

@@ -312,7 +312,7 @@ fn columns_of_a_job() {
         "archived": false,
         "ops": [input(0), input(1)],
         "opstatus": ["success", "error"],
-        "opresult": [["node1"], ["OpExecError", ["no"]]],
+        "opresult": [["node1"], ["OpPrereqError", ["no", "wrong_state"]]],
         "oplog": [[[1, [0, 9], "message", "said"]], []],
         "opstart": [[0, 5], null],
         "opexec": [[0, 6], null],

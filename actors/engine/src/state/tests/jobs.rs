@@ -234,6 +234,19 @@ fn failed_opcode_fails_the_remaining_opcodes() {
 }
 
 #[test]
+fn only_an_opcode_that_fails_before_it_begins_has_a_prerequisite_error() {
+    let error_classes = |facts| {
+        let mut log = Log::new();
+        let job = log.submit(new_job(2));
+        log.apply_facts(job, facts);
+        record(&log, job).ops.iter().map(|op| op.ganeti_result()[0].clone()).collect::<Vec<_>>()
+    };
+    let failed = ended(0, JobStatus::Error);
+    assert_eq!(error_classes(vec![failed.clone()]), ["OpPrereqError", "OpExecError"]);
+    assert_eq!(error_classes(vec![began(0), failed]), ["OpExecError", "OpExecError"]);
+}
+
+#[test]
 fn a_job_that_has_ended_holds_no_locks_and_keeps_no_plan() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
