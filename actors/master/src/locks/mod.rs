@@ -159,7 +159,8 @@ impl LockActor {
         let ended: BTreeSet<JobId> =
             blockers.filter(|job| !state.unfinished.contains(job)).collect();
         for job in ended {
-            tracing::warn!(%job, "the job has ended, and its locks are released now");
+            // Usually the job's own release is merely on its way.
+            tracing::info!(%job, "releasing the locks of a job that has ended");
             let effects = self.table.step(LockEvent::Release { job });
             self.apply_effects(effects);
         }
