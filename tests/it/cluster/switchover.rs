@@ -128,3 +128,23 @@ fn a_resume_that_fails_after_the_signal_does_not_kill_the_guest() {
         cluster.assert_invariants().await;
     });
 }
+
+#[test]
+fn the_job_warns_of_a_guest_that_dies_right_after_the_signal() {
+    simulate(async {
+        let mut cluster = with_diskless_web1().await;
+        let instance = cluster.state().find_instance("web1").expect("created").uuid;
+        let crash = CrashSpec { call: "instance.resume", at: CrashAt::BeforeIntent };
+        cluster.crash_agent_at(TARGET, crash);
+        let migration = begin_migration(&cluster);
+        cluster.wait_until("the agent dies", |cluster| cluster.is_down(TARGET)).await;
+        assert_eq!(executing_nodes(&cluster).await, ["node3_example"]);
+        cluster.guests().crash_guest(instance).await.expect("dies");
+        cluster.restart(TARGET).await;
+        let log = migration.await.expect("no panic").log;
+        assert!(
+            log.iter().any(|line| line.text.contains("the guest ended right after")),
+            "{log:?}"
+        );
+    });
+}

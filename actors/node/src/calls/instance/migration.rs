@@ -220,6 +220,9 @@ pub(crate) fn as_progress(activity: Activity, sent: gantry_hv::Progress) -> Prog
     Progress { remaining: sent.remaining_bytes, ..progress }
 }
 
+const ENDED_AFTER_RESUME: &str = "the guest ended right after it was resumed, and its memory is \
+                                  lost; `gnt-instance info` shows how it ended";
+
 impl CallHandler for InstanceResume {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
@@ -239,6 +242,11 @@ impl CallHandler for InstanceResume {
             };
             env.resources_changed.notify_one();
             resumed.map_err(|error| guest_fault(&error, &attempted))?;
+            // The call succeeds even then, because the guest may have written to its disks.
+            if matches!(hypervisor.query(self.instance).await, Ok(None)) {
+                let warnings = vec![ENDED_AFTER_RESUME.to_owned()];
+                return Ok(CallOutcome { warnings, ..CallOutcome::default() });
+            }
             let Some(post_copy) = self.rest_from.and(migration.post_copy()) else {
                 return Ok(CallOutcome::default());
             };
