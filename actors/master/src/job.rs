@@ -30,7 +30,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::fault_injection;
 use gantry_model::fault_injection::Guard;
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid};
-use gantry_model::jobs::steps::{StepId, StepResult};
+use gantry_model::jobs::steps::{StepAction, StepId, StepResult};
 use gantry_model::messages::{CallNode, InstallTerm, JobControlChanged};
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_model::rpc::calls::{NodeCall, node_path};
@@ -40,7 +40,7 @@ use gantry_wire::TraceId;
 use tracing::field::{DisplayValue, display};
 
 use self::master_handle::MasterHandle;
-use self::nodes::{call_node, gather_follow_up_facts, is_abandoned};
+use self::nodes::{call_node, gather_follow_up_facts, is_abandoned, select_callee};
 pub(crate) use self::nodes::{extend_facts, gather_facts};
 use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
@@ -495,6 +495,7 @@ impl JobActor {
     fn call(&mut self, step: StepId, node: NodeUuid, call: NodeCall, ctx: &mut Context<Self>) {
         let context = self.context.clone();
         let state = context.state();
+        let node = select_callee(&context, node, &call);
         let output_instance = call.output_instance();
         let message = CallNode {
             step,
@@ -513,6 +514,12 @@ impl JobActor {
     }
 
     fn install_term(&mut self, node: NodeUuid, step: StepId, ctx: &mut Context<Self>) {
+        let record =
+            self.machine.as_ref().and_then(|machine| machine.steps().get(step.seq as usize));
+        let node = match record.map(|record| &record.step.action) {
+            Some(StepAction::Call { call, .. }) => select_callee(&self.context, node, call),
+            _ => node,
+        };
         let message = InstallTerm { term: self.context.term, steps: vec![step] };
         let request = self
             .context

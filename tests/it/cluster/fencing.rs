@@ -179,6 +179,20 @@ fn the_next_master_finishes_fencing_that_a_crash_interrupted() {
     });
 }
 
+#[test]
+fn fencing_does_not_wait_for_a_master_that_has_died_during_the_power_off() {
+    simulate(async {
+        let mut cluster = SimCluster::with_pool(15, 4, 3).await;
+        cluster.wait_for_raft_members(3, 0).await;
+        enable_auto_failover(&cluster, FOURTH, THIRD).await;
+        cluster.crash_agent_at(FIRST, CrashSpec { call: "node.oob", at: CrashAt::AfterIntent });
+        cluster.isolate(FOURTH);
+        wait_for_guest_on(&cluster, "node3_example").await;
+        assert!(cluster.is_down(FIRST) && cluster.is_down(FOURTH));
+        assert_eq!(cluster.guests().violations().await.expect("an in-memory fake"), [""; 0]);
+    });
+}
+
 /// Lets enough time pass for any fencing, and checks that there was none.
 async fn assert_not_fenced(cluster: &SimCluster) {
     tokio::time::sleep(Duration::from_secs(40)).await;

@@ -8,6 +8,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, replace_uuids};
 use gantry_model::messages::{CallNode, GatherFacts, Ping, WaitReason};
+use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{OOB_TIMEOUT, OpCode};
 use gantry_model::rpc::calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::rpc::facts::{ALLOCATOR_TIMEOUT, Fact, FactQuery, Facts, REPOSITORY_TIMEOUT};
@@ -268,6 +269,27 @@ async fn create_authority(context: &MasterContext) -> Fact {
 fn unreachable_facts(queries: &[FactQuery], reason: &str) -> Vec<Fact> {
     let fact = Fact::Unreachable { reason: reason.to_owned() }.into_truncated();
     queries.iter().map(|_| fact.clone()).collect()
+}
+
+/// The node that gets a call which the plan has assigned to `planned`.
+///
+/// Power control moves with the master role, so that the death of a master does not block a
+/// failover. A power cycle stays where it is, because it must not run twice.
+pub(super) fn select_callee(
+    context: &MasterContext,
+    planned: NodeUuid,
+    call: &NodeCall,
+) -> NodeUuid {
+    let NodeCall::NodeOob(call) = call else { return planned };
+    let master = context.config.node;
+    let is_about_master = context.state().node_names.get(&call.about) == Some(&master);
+    match call.action {
+        OobAction::PowerCycle => planned,
+        OobAction::PowerOff if is_about_master => planned,
+        OobAction::PowerOff | OobAction::PowerOn | OobAction::PowerStatus | OobAction::Health => {
+            master
+        }
+    }
 }
 
 /// Sends a call and waits for its end. Only the node knows whether a long call makes progress, so
