@@ -153,12 +153,11 @@ impl NodeSetParams {
         }
     }
 
-    /// Whether the opcode requests no change. Modifiers such as `force` do not count and, as in
-    /// Ganeti, neither does `powered`.
+    /// Whether the opcode requests no change. Modifiers such as `force` do not count.
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
-        let Self { force, auto_promote, powered, .. } = self.clone();
-        *self == Self { force, auto_promote, powered, ..Self::new(self.node_name.clone()) }
+        let Self { force, auto_promote, .. } = self.clone();
+        *self == Self { force, auto_promote, ..Self::new(self.node_name.clone()) }
     }
 }
 

@@ -50,7 +50,7 @@ fn at_least_one_change_and_at_most_one_role_is_required() {
         |op: NodeSetParams| crate::check_arguments(&op.into()).expect_err("refused").message;
     assert_eq!(error_message(modify_node(2)), "Please pass at least one modification");
     let powered = NodeSetParams { powered: Some(true), ..modify_node(2) };
-    assert_eq!(error_message(powered), "Please pass at least one modification");
+    assert_eq!(crate::check_arguments(&powered.into()), Ok(()));
     let both = NodeSetParams { drained: Some(true), ..offline(2) };
     assert_eq!(error_message(both), "Can't set the node into more than one state at the same time");
     let ndparams = Some(BTreeMap::from([("colour".to_owned(), "red".to_owned())]));
