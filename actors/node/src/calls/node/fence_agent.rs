@@ -12,7 +12,6 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::fence_agent::FenceAgent;
 use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
 use gantry_model::opcodes::OOB_TIMEOUT;
-use gantry_model::params::REDACTED;
 use gantry_model::rpc::facts::Fact;
 use gantry_wire::ErrorChain;
 
@@ -203,9 +202,11 @@ fn describe_failure(agent: &FenceAgent, error: &AgentError) -> Fault {
         }
         other => ErrorChain(other).to_string(),
     };
-    let secrets = agent.secrets.names().filter_map(|name| agent.secrets.reveal(name));
-    for secret in secrets.filter(|secret| !secret.is_empty()) {
-        reason = reason.replace(secret, REDACTED);
+    // Masking only the credential would reveal one that is a word of a known message.
+    let mut secrets = agent.secrets.names().filter_map(|name| agent.secrets.reveal(name));
+    if secrets.any(|secret| !secret.is_empty() && reason.contains(secret)) {
+        reason =
+            "it has failed; its message is not shown, because it may contain a credential".into();
     }
     let words: Vec<&str> = reason.split_whitespace().collect();
     Fault::new(FaultCode::EnvironmentError, format!("{}: {}", agent.program, words.join(" ")))
@@ -247,10 +248,10 @@ mod tests {
     }
 
     #[test]
-    fn errors_do_not_repeat_a_credential() {
+    fn a_message_with_a_credential_is_dropped_as_a_whole() {
         let agent = agent("fence_redfish", "password", "hun\"ter");
         let fault = describe_failure(&agent, &failure(1, "", "sent hun\"ter").into());
-        assert!(fault.message.contains("sent <redacted>"), "{}", fault.message);
+        assert!(!fault.message.contains("sent"), "{}", fault.message);
     }
 
     #[tokio::test]
