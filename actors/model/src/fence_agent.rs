@@ -154,3 +154,20 @@ mod tests {
         assert_eq!(path("reboot"), None);
     }
 }
+
+#[cfg(test)]
+mod fuzz {
+    use super::*;
+
+    /// A line break would let an option set the agent's action.
+    #[test]
+    fn accepted_options_round_trip_and_have_no_line_break() {
+        const PIECES: [&str; 8] = ["a", "a=", "=", " ", "\n", "\r", "\u{85}", "action"];
+        bolero::check!().for_each(|bytes: &[u8]| {
+            let text: String = bytes.iter().map(|byte| PIECES[usize::from(*byte) % 8]).collect();
+            let Some(options) = AgentOptions::parse(&text) else { return };
+            assert!(!options.to_text().contains(char::is_control));
+            assert_eq!(AgentOptions::parse(&options.to_text()), Some(options));
+        });
+    }
+}
