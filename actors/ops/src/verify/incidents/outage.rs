@@ -59,19 +59,19 @@ pub(super) fn find_outage(
     if node.fencing.fenced.is_some() {
         return outage(Severity::Error, Duration::ZERO, "did not answer and has been fenced");
     }
-    if node.offline {
-        // An empty node that the operator or `hsqueeze` has switched off is no problem.
-        let mut used_nodes = state.instances.values().flat_map(|instance| instance.nodes());
-        if node.in_maintenance || !used_nodes.any(|used| used == node.uuid) {
-            return None;
-        }
-        return outage(Severity::Warning, CONFIRM_AFTER, "is offline, but instances still use it");
-    }
     if node.in_maintenance {
-        if contact == Contact::Connected {
+        if contact == Contact::Connected && !node.offline {
             return None;
         }
         return outage(Severity::Error, MAINTENANCE_OUTAGE_MAX, "is not back from maintenance");
+    }
+    if node.offline {
+        // An empty node that the operator or `hsqueeze` has switched off is no problem.
+        let mut used_nodes = state.instances.values().flat_map(|instance| instance.nodes());
+        if !used_nodes.any(|used| used == node.uuid) {
+            return None;
+        }
+        return outage(Severity::Warning, CONFIRM_AFTER, "is offline, but instances still use it");
     }
     if let Some(absence) = node.fencing.absence
         && contact == Contact::Disconnected

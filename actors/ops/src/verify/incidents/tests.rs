@@ -255,6 +255,26 @@ fn maintenance_is_silent_unless_the_node_stays_away() {
 }
 
 #[test]
+fn a_forgotten_maintenance_stops_hiding_findings() {
+    let mut master = Master::new();
+    master.fixture.change_node(2, |node| node.in_maintenance = true);
+    master.find(Code::InstanceDown, "web1", true);
+    assert_eq!(master.run_for(4 * 3600), NOTHING);
+    assert_eq!(master.run_for(300), ["error EINSTANCEDOWN web1"]);
+}
+
+#[test]
+fn a_node_that_stays_offline_in_its_maintenance_is_reported() {
+    let mut master = Master::new();
+    master.fixture.change_node(3, |node| {
+        node.in_maintenance = true;
+        node.offline = true;
+    });
+    assert_eq!(master.run_for(3500), NOTHING);
+    assert_eq!(master.run_for(200), ["error ENODERPC node3"]);
+}
+
+#[test]
 fn a_flood_of_findings_and_the_outbox_of_a_dead_receiver_are_limited() {
     let mut master = Master::new();
     master.run_op("NOTIFICATION_SET", mail_fields("dead"));

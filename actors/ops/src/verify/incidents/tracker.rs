@@ -34,6 +34,10 @@ const BACK_AFTER: Duration = Duration::from_secs(10);
 /// and replicas connect. A higher value delays the messages about those that do not.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(180);
 
+/// How long the maintenance of a node explains findings. A lower value reports the lack of
+/// redundancy during a slow evacuation; a higher one lets a forgotten maintenance hide dead guests.
+const MAINTENANCE_SILENCE_MAX: Duration = Duration::from_secs(4 * 3600);
+
 /// More findings of one code and severity wait until an incident closes. Without this limit, a
 /// changed policy would send a message for each instance. Outages are not limited.
 const INCIDENTS_PER_CODE_MAX: usize = 100;
@@ -65,6 +69,7 @@ pub struct IncidentTracker {
     closing: BTreeMap<Subject, Duration>,
     /// When each node last had an open outage or was in maintenance.
     last_absent: BTreeMap<NodeUuid, Duration>,
+    maintenance_since: BTreeMap<NodeUuid, Duration>,
     /// The nodes that did not answer in the last survey.
     unresponsive: BTreeSet<NodeUuid>,
     /// The nodes that have been back since their open incident began.
@@ -117,7 +122,7 @@ impl IncidentTracker {
         let mut out_of_service = BTreeSet::new();
         for node in round.state.nodes.values() {
             let subject = Subject::outage(&node.name);
-            if node.in_maintenance || open.contains_key(&subject) {
+            if self.update_maintenance(round, node) || open.contains_key(&subject) {
                 self.last_absent.insert(node.uuid, round.uptime);
             }
             let contact = self.update_contact(round, node.uuid, &subject);
@@ -157,6 +162,16 @@ impl IncidentTracker {
             }
         }
         out_of_service
+    }
+
+    /// Returns whether the node is in a maintenance that still explains findings.
+    fn update_maintenance(&mut self, round: &Round<'_>, node: &Node) -> bool {
+        if !node.in_maintenance {
+            self.maintenance_since.remove(&node.uuid);
+            return false;
+        }
+        let since = *self.maintenance_since.entry(node.uuid).or_insert(round.uptime);
+        round.uptime < since + MAINTENANCE_SILENCE_MAX
     }
 
     fn update_contact(&mut self, round: &Round<'_>, node: NodeUuid, subject: &Subject) -> Contact {
