@@ -18,11 +18,13 @@ pub enum Trust {
     System,
     /// Certificates signed by a CA in this PEM file.
     CaFile(PathBuf),
+    /// Certificates signed by a CA in this PEM text.
+    CaPem(String),
     /// Any certificate. Anyone on the network path can read and change the traffic.
     AnyCertificate,
 }
 
-/// A CA file is unusable.
+/// The CAs are unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     /// The file cannot be read.
@@ -34,6 +36,9 @@ pub enum TrustError {
         #[source]
         source: io::Error,
     },
+    /// The text of [`Trust::CaPem`] is not a list of PEM certificates.
+    #[error("the CAs are not valid PEM certificates")]
+    InvalidPem,
     /// The file is not a list of PEM certificates.
     #[error("the CA file {} contains no valid PEM certificates", .path.display())]
     NoCertificates {
@@ -47,6 +52,9 @@ impl Trust {
         let file = match self {
             Self::System => find_system_bundle(),
             Self::CaFile(path) => Some(path.clone()),
+            Self::CaPem(text) => {
+                return parse_bundle(text.as_bytes()).ok_or(TrustError::InvalidPem);
+            }
             Self::AnyCertificate => None,
         };
         match file {
@@ -66,8 +74,9 @@ fn find_system_bundle() -> Option<PathBuf> {
 fn read_bundle(path: &Path) -> Result<Vec<Certificate>, TrustError> {
     let pem = std::fs::read(path)
         .map_err(|source| TrustError::Unreadable { path: path.to_owned(), source })?;
-    match Certificate::from_pem_bundle(&pem) {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        _ => Err(TrustError::NoCertificates { path: path.to_owned() }),
-    }
+    parse_bundle(&pem).ok_or_else(|| TrustError::NoCertificates { path: path.to_owned() })
+}
+
+fn parse_bundle(pem: &[u8]) -> Option<Vec<Certificate>> {
+    Certificate::from_pem_bundle(pem).ok().filter(|certificates| !certificates.is_empty())
 }

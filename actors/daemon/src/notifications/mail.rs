@@ -2,7 +2,6 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use gantry_http::TrustError;
 use gantry_master::Delivery;
 use gantry_model::names::ClusterName;
 use gantry_model::notifications::{MailSettings, MailTls, Notice, NoticeKind, PASSWORD, Receiver};
@@ -43,10 +42,8 @@ async fn load_tls_parameters(
     mail: &MailSettings,
 ) -> Result<TlsParameters, SendError> {
     let mut builder = TlsParameters::builder(mail.server.clone());
-    if let Some(path) = &receiver.ca_file {
-        let unreadable = |source| TrustError::Unreadable { path: path.into(), source };
-        let pem = tokio::fs::read(path).await.map_err(unreadable)?;
-        let certificates = Certificate::from_pem(&pem).map_err(SendError::Smtp)?;
+    if let Some(pem) = &receiver.ca_certificates {
+        let certificates = Certificate::from_pem(pem.as_bytes()).map_err(SendError::Smtp)?;
         builder =
             builder.certificate_store(CertificateStore::None).add_root_certificate(certificates);
     }

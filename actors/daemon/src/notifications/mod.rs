@@ -51,5 +51,5 @@ fn secret<'a>(receiver: &'a Receiver, name: &'static str) -> Result<&'a str, Sen
 }
 
 fn trust(receiver: &Receiver) -> Trust {
-    receiver.ca_file.as_ref().map_or(Trust::System, |path| Trust::CaFile(path.into()))
+    receiver.ca_certificates.clone().map_or(Trust::System, Trust::CaPem)
 }

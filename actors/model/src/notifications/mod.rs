@@ -6,7 +6,7 @@ mod record;
 
 pub use incident::{Incident, Notice, NoticeKind, Severity, Silence, SilenceScope, Subject};
 pub use receiver::{
-    MailSettings, MailTls, PASSWORD, Receiver, ReceiverKind, SIGNING_KEY, Target, URL,
-    decode_signing_key,
+    CA_CERTIFICATES_BYTES_MAX, MailSettings, MailTls, PASSWORD, Receiver, ReceiverKind,
+    SIGNING_KEY, Target, URL, decode_signing_key,
 };
 pub use record::{DeliveryFailure, NotificationChange, Notifications, Outbox};

@@ -10,6 +10,9 @@ use super::Severity;
 use crate::names::ReceiverName;
 use crate::params::PrivateParams;
 
+/// The size of about ten certificates. Every snapshot of the state contains them.
+pub const CA_CERTIFICATES_BYTES_MAX: usize = 20_000;
+
 /// The name of the secret with the URL. Many services put their access token into it.
 pub const URL: &str = "url";
 /// The name of the secret that signs the requests of a webhook.
@@ -37,8 +40,8 @@ pub struct Receiver {
     pub severity: Severity,
     /// If there are any, it is told only about objects that have one of them.
     pub tags: Vec<String>,
-    /// A PEM file on every master candidate, whose CAs replace those of the system.
-    pub ca_file: Option<String>,
+    /// PEM certificates that replace the CAs of the system.
+    pub ca_certificates: Option<String>,
     /// Those of [`URL`], [`SIGNING_KEY`] and [`PASSWORD`] that the target needs.
     pub secrets: PrivateParams,
 }

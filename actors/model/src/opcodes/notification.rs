@@ -19,8 +19,8 @@ opcode! {
         severity: Option<Severity>,
         /// Only problems of objects with one of these tags are sent; an empty list means all.
         tags: Option<Vec<String>>,
-        /// A file with the CAs that may sign the server's certificate; empty for the system's.
-        ca_file: Option<String>,
+        /// The CAs that may sign the server's certificate, as PEM; empty for the system's.
+        ca_certificates: Option<String>,
         /// The host name or IP address of the mail server.
         smtp_server: Option<String>,
         /// The port of the mail server, if it is not the usual one for `smtp_tls`.

@@ -4,12 +4,13 @@ use std::net::IpAddr;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_link::identity::parse_lifetime;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::notifications::{
-    MailSettings, MailTls, NotificationChange, PASSWORD, Receiver, ReceiverKind, SIGNING_KEY,
-    Severity, Target, URL, decode_signing_key,
+    CA_CERTIFICATES_BYTES_MAX, MailSettings, MailTls, NotificationChange, PASSWORD, Receiver,
+    ReceiverKind, SIGNING_KEY, Severity, Target, URL, decode_signing_key,
 };
 use gantry_model::opcodes::{NotificationSet, PARAMETER_DEFAULT};
 use gantry_model::params::PrivateParams;
@@ -18,7 +19,7 @@ use gantry_model::tags::{check_tags, sorted_tags};
 
 use crate::{LogicalUnit, wrong_input};
 
-/// The longest URL, path, user name or password. Many servers refuse longer URLs.
+/// The longest URL, user name or password. Many servers refuse longer URLs.
 const TEXT_BYTES_MAX: usize = 2048;
 
 /// The most recipients or tags of a receiver. A mail server need not accept more (RFC 5321).
@@ -38,8 +39,12 @@ impl LogicalUnit for NotificationSet {
         }
         check_tags(self.tags.as_deref().unwrap_or_default())
             .map_err(|error| wrong_input(format!("tags: {error}")))?;
-        let is_path = |path: &str| path.is_empty() || (path.starts_with('/') && is_line(path));
-        require(self.ca_file.as_deref().is_none_or(is_path), "ca_file must be an absolute path")?;
+        require(
+            self.ca_certificates
+                .as_deref()
+                .is_none_or(|text| text.is_empty() || is_ca_bundle(text)),
+            "ca_certificates must be a few PEM certificates, without a private key",
+        )?;
         require(
             self.smtp_server.as_deref().is_none_or(is_host),
             "smtp_server must be a host name or an IP address, without a port",
@@ -72,8 +77,11 @@ impl LogicalUnit for NotificationSet {
         check_fields_apply(self, receiver.target.kind())?;
         receiver.severity = self.severity.unwrap_or(receiver.severity);
         receiver.tags = sorted_tags(self.tags.as_ref().unwrap_or(&receiver.tags));
-        receiver.ca_file =
-            self.ca_file.clone().or(receiver.ca_file).filter(|path| !path.is_empty());
+        receiver.ca_certificates = self
+            .ca_certificates
+            .clone()
+            .or(receiver.ca_certificates)
+            .filter(|text| !text.is_empty());
         if let Target::Mail(mail) = &mut receiver.target {
             *mail = change_mail(self, mail.clone())?;
         }
@@ -112,7 +120,7 @@ fn new_receiver(op: &NotificationSet, kind: ReceiverKind) -> Receiver {
         target,
         severity: Severity::Warning,
         tags: Vec::new(),
-        ca_file: None,
+        ca_certificates: None,
         secrets: PrivateParams::default(),
     }
 }
@@ -196,6 +204,16 @@ fn is_line(text: &str) -> bool {
 
 fn is_host(text: &str) -> bool {
     NodeName::new(text).is_ok() || text.parse::<IpAddr>().is_ok()
+}
+
+fn is_ca_bundle(text: &str) -> bool {
+    const BEGIN: &str = "-----BEGIN ";
+    let is_certificate = |block: &str| {
+        block.starts_with("-----BEGIN CERTIFICATE-----") && parse_lifetime(block).is_some()
+    };
+    text.len() <= CA_CERTIFICATES_BYTES_MAX
+        && text.contains(BEGIN)
+        && text.match_indices(BEGIN).all(|(start, _)| is_certificate(&text[start..]))
 }
 
 fn is_url(text: &str) -> bool {

@@ -14,7 +14,7 @@ use super::cell;
 ///
 /// URLs, keys and passwords are never shown.
 ///
-/// Other fields: since, ca_file, smtp_server, smtp_port, smtp_tls, smtp_user, mail_from, mail_to.
+/// Other fields: since, own_ca, smtp_server, smtp_port, smtp_tls, smtp_user, mail_from, mail_to.
 ///
 /// Example: gantry notification list
 #[derive(Clone, Debug, clap::Args)]
@@ -39,7 +39,7 @@ const COLUMNS: &[Column<ReceiverStatus>] = &[
     column!("dropped", "Dropped", Number, |row| cell(row.n_dropped)),
     column!("problem", "Problem", Text, |row| cell(row.failure.as_ref().map(|last| &last.reason))),
     column!("since", "Since", Timestamp, |row| cell(row.failure.as_ref().map(|last| last.since))),
-    column!("ca_file", "CAFile", Text, |row| cell(&row.receiver.ca_file)),
+    column!("own_ca", "OwnCA", Bool, |row| cell(row.receiver.ca_certificates.is_some())),
     column!("smtp_server", "Server", Text, |row| cell(mail(row).map(|mail| &mail.server))),
     column!("smtp_port", "Port", Number, |row| cell(mail(row).map(MailSettings::effective_port))),
     column!("smtp_tls", "TLS", Text, |row| cell(mail(row).map(|mail| mail.tls))),

@@ -7,11 +7,13 @@ use std::path::PathBuf;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use gantry_framework::error::CommandError;
 use gantry_model::names::ReceiverName;
-use gantry_model::notifications::{MailTls, PASSWORD, ReceiverKind, SIGNING_KEY, Severity, URL};
+use gantry_model::notifications::{
+    CA_CERTIFICATES_BYTES_MAX, MailTls, PASSWORD, ReceiverKind, SIGNING_KEY, Severity, URL,
+};
 use gantry_model::opcodes::NotificationSet;
 use serde::de::DeserializeOwned;
 
-use crate::repository::read_secret;
+use crate::repository::{read_secret, read_short_file};
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub(super) struct Settings {
@@ -51,8 +53,8 @@ pub(super) struct Settings {
     /// Addresses of the recipients
     #[arg(long, value_name = "ADDRESS,...")]
     mail_to: Option<String>,
-    /// PEM file on every master candidate with the CAs of the server; '' means the system's
-    #[arg(long, value_name = "PATH")]
+    /// PEM file with the CAs of the server, which the cluster stores; '' means the system's
+    #[arg(long, value_name = "FILE")]
     ca_file: Option<String>,
 }
 
@@ -67,6 +69,17 @@ where
 
 fn split_list(text: &str) -> Vec<String> {
     text.split_terminator(',').map(|item| item.trim().to_owned()).collect()
+}
+
+fn read_ca_file(path: &str) -> Result<String, CommandError> {
+    if path.is_empty() {
+        return Ok(String::new());
+    }
+    let text = read_short_file("--ca-file", path.as_ref(), CA_CERTIFICATES_BYTES_MAX as u64)?;
+    if text.is_empty() {
+        return Err(CommandError::argument(format!("--ca-file: {path} is empty")));
+    }
+    Ok(text)
 }
 
 impl Settings {
@@ -91,7 +104,7 @@ impl Settings {
             secrets: secrets.into_iter().collect(),
             severity: self.severity,
             tags: self.tags.as_deref().map(split_list),
-            ca_file: self.ca_file,
+            ca_certificates: self.ca_file.as_deref().map(read_ca_file).transpose()?,
             smtp_server: self.smtp_server,
             smtp_port: self.smtp_port.map(u32::from),
             smtp_tls: self.smtp_tls,

@@ -10,7 +10,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_model::names::RepositoryName;
 
-pub(crate) use self::settings::{read_s3_secrets, read_secret};
+pub(crate) use self::settings::{read_s3_secrets, read_secret, read_short_file};
 
 /// Commands on repositories of backups.
 #[derive(Clone, Debug, clap::Subcommand)]

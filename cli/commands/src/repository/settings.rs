@@ -65,15 +65,23 @@ const SECRET_BYTES_MAX: u64 = 4096;
 
 /// Reads a file of at most [`SECRET_BYTES_MAX`] bytes and trims the surrounding whitespace.
 pub(crate) fn read_secret(option: &str, path: &Path) -> Result<String, CommandError> {
+    read_short_file(option, path, SECRET_BYTES_MAX)
+}
+
+/// Reads the text file that `option` names, without the white space around its content.
+pub(crate) fn read_short_file(
+    option: &str,
+    path: &Path,
+    bytes_max: u64,
+) -> Result<String, CommandError> {
     let mut text = String::new();
     let read = std::fs::File::open(path)
-        .and_then(|file| file.take(SECRET_BYTES_MAX + 1).read_to_string(&mut text));
+        .and_then(|file| file.take(bytes_max + 1).read_to_string(&mut text));
     read.map_err(|error| {
         CommandError::argument(format!("{option}: cannot read {}: {error}", path.display()))
     })?;
-    if text.len() as u64 > SECRET_BYTES_MAX {
-        let message =
-            format!("{option}: {} is longer than {SECRET_BYTES_MAX} bytes", path.display());
+    if text.len() as u64 > bytes_max {
+        let message = format!("{option}: {} is longer than {bytes_max} bytes", path.display());
         return Err(CommandError::argument(message));
     }
     Ok(text.trim().to_owned())
