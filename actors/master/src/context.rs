@@ -26,6 +26,7 @@ use crate::lock_waits::LockWaits;
 use crate::notifications::{NotificationSender, Surveys};
 use crate::reconcilers::master_ip::MasterIpHandle;
 use crate::requests::SharedRequests;
+use crate::task_outcomes::TaskOutcomes;
 
 /// How long a commit may take before its outcome counts as unknown. A commit is one disk flush. A
 /// disk that needs longer is broken or overloaded, and waiting longer would only hide that.
@@ -144,6 +145,7 @@ pub(crate) struct MasterContext {
     pub(crate) data_keys: Arc<Mutex<Option<Arc<DataKeys>>>>,
     /// The health checks from which incidents are derived.
     pub(crate) surveys: Arc<Surveys>,
+    pub(crate) tasks: Arc<TaskOutcomes>,
     /// The status of the master IP.
     pub(crate) master_ip: MasterIpHandle,
     /// Nodes that jobs should not wait for.

@@ -16,6 +16,7 @@ mod locks;
 mod notifications;
 mod reconcilers;
 mod requests;
+mod task_outcomes;
 mod term;
 pub mod witness;
 mod workflows;

@@ -74,6 +74,7 @@ impl Master {
             keyless_candidates: Arc::default(),
             data_keys: Arc::default(),
             surveys: Arc::default(),
+            tasks: Arc::default(),
             master_ip: MasterIpHandle::default(),
             down_nodes: DownNodes::start(),
             leases: Leases::start(),

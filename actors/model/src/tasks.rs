@@ -34,6 +34,16 @@ pub enum TaskKind {
     Repair,
     /// A node renews its certificates.
     Renewal,
+    /// The master archives old jobs.
+    Archive,
+    /// The master gives each candidate the log, the cluster key and its vote.
+    Membership,
+    /// The master replaces a cluster key that a former candidate knows.
+    KeyRotation,
+    /// The master keeps the master IP up.
+    MasterIp,
+    /// The master stops what offline nodes still run, for `maintain_node_health`.
+    NodeHealth,
 }
 
 impl TaskKind {
@@ -51,6 +61,11 @@ impl TaskKind {
             Self::Reconnect => "reconnect",
             Self::Repair => "repair",
             Self::Renewal => "renewal",
+            Self::Archive => "archive",
+            Self::Membership => "membership",
+            Self::KeyRotation => "key_rotation",
+            Self::MasterIp => "master_ip",
+            Self::NodeHealth => "node_health",
         }
     }
 }
@@ -117,6 +132,16 @@ pub struct DamagedBackup {
     pub started: Timestamp,
     /// `None` if even that is unreadable.
     pub instance: Option<InstanceName>,
+}
+
+/// A task that the master performs without a job. Each master starts without records, because it
+/// repeats these tasks anyway, and most failures are those of its own machine.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct MasterTask {
+    pub kind: TaskKind,
+    pub last_success: Option<Timestamp>,
+    /// The reason for the last failure, if the task has been failing for a while.
+    pub failure: Option<String>,
 }
 
 /// The last success of a task, for queries and metrics.

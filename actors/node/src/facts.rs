@@ -166,6 +166,7 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGu
             allocator::run(&env, program, options, request).await
         }
         FactQuery::NewAuthority => Ok(negative_fact("only the leader creates CAs")),
+        FactQuery::MasterTasks => Ok(negative_fact("only the leader has these tasks")),
     };
     answer.unwrap_or_else(|fault| Fact::No { reason: fault.one_line() })
 }

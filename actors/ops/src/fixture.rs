@@ -463,6 +463,7 @@ impl Fixture {
             }
             FactQuery::Watchdog(_) => Fact::Watchdog,
             FactQuery::Power(_) => Fact::Power(true),
+            FactQuery::MasterTasks => Fact::MasterTasks(Vec::new()),
             FactQuery::HasAllocator { .. } => Fact::HasAllocator,
             FactQuery::DelaySocket => Fact::DelaySocket { path: "/tmp/delay/sock".into() },
             FactQuery::NewAuthority => {

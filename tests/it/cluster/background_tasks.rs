@@ -159,3 +159,35 @@ fn an_instance_stays_reported_as_down_while_the_watcher_retries() {
         wait_for_success(&cluster, TaskKind::Restart).await;
     });
 }
+
+#[test]
+fn a_master_ip_that_stays_down_is_reported_until_it_is_up() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        let client = cluster.client();
+        cluster.scripts(FIRST).put("master-ip-turnup-pre.d", "10-check", Some("not here"));
+        client.run_ok(op("CLUSTER_SET_PARAMS", json!({ "master_ip": "192.0.2.250" }))).await;
+        tokio::time::sleep(Duration::from_secs(65)).await;
+        let problem = find_problem(&cluster, Code::ClusterTask).await.expect("reported");
+        assert!(problem.text.contains("master_ip"), "{problem:?}");
+        let live = client.run_ok(op("CLUSTER_VERIFY_CONFIG", json!({}))).await;
+        assert!(live.log.iter().any(|line| line.text.contains("task master_ip fails")));
+
+        cluster.scripts(FIRST).put("master-ip-turnup-pre.d", "10-check", None);
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(find_problem(&cluster, Code::ClusterTask).await, None);
+    });
+}
+
+#[test]
+fn the_tasks_of_the_master_have_a_last_success() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 1).await;
+        let settings = json!({ "master_ip": "192.0.2.250", "maintain_node_health": true });
+        cluster.client().run_ok(op("CLUSTER_SET_PARAMS", settings)).await;
+        tokio::time::sleep(Duration::from_secs(305)).await;
+        let report = cluster.client().query_health(None).await.expect("the master answers");
+        let tasks = report.parts[0].successes.iter().map(|success| success.task.as_str());
+        assert_eq!(Vec::from_iter(tasks), ["archive", "membership", "master_ip", "node_health"]);
+    });
+}

@@ -246,13 +246,16 @@ impl HealthCheckRun {
         let (state, evidence) = self.gather_evidence().await?;
         let now = context.now();
         let checked = state.clone();
+        let tasks = context.tasks.list();
         let check = move || {
             let evidence = Evidence {
                 overdue,
                 active_changes: ActiveChanges::default().with_running_jobs(&checked),
                 ..evidence
             };
-            let mut parts = vec![verify::check_config(&checked, &evidence.active_changes, now)?];
+            let mut config = verify::check_config(&checked, &evidence.active_changes, now)?;
+            verify::add_master_tasks(&mut config, &tasks);
+            let mut parts = vec![config];
             parts.extend(verify::check_groups(&checked, &evidence, None)?);
             let suspects = suspect_nodes(&checked, &parts);
             let has_receivers = !checked.notifications.receivers.is_empty();

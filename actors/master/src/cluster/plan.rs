@@ -230,6 +230,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
         | FactQuery::NodeMemory
         | FactQuery::NodeSince { .. }
         | FactQuery::BootId
+        | FactQuery::MasterTasks
         | FactQuery::Guest { .. }
         | FactQuery::Movable { .. }
         | FactQuery::Guests

@@ -257,6 +257,7 @@ impl Handler<HostJob> for JobHost {
             config: self.config.clone(),
             data_keys: Arc::default(),
             surveys: Arc::default(),
+            tasks: Arc::default(),
             // Unused on a host: opcodes that need these requests run on the master.
             requests: SharedRequests::default(),
             keyless_candidates: Arc::default(),

@@ -106,11 +106,15 @@ pub(crate) async fn gather_facts(
     let mut by_node: BTreeMap<NodeUuid, Vec<FactQuery>> = BTreeMap::new();
     let mut answers = Vec::new();
     for (node, query) in queries {
-        if query == FactQuery::NewAuthority {
-            answers.push((node, query, create_authority(&context).await));
-            continue;
+        match query {
+            FactQuery::NewAuthority => {
+                answers.push((node, query, create_authority(&context).await));
+            }
+            FactQuery::MasterTasks => {
+                answers.push((node, query, Fact::MasterTasks(context.tasks.list())));
+            }
+            _ => by_node.entry(node).or_default().push(query),
         }
-        by_node.entry(node).or_default().push(query);
     }
     let n_queried = by_node.len();
     let requests = by_node.into_iter().map(|(node, queries)| {

@@ -7,6 +7,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
 use gantry_model::messages::AutoArchiveResult;
+use gantry_model::tasks::TaskKind;
 use gantry_model::units::{Millis, Timestamp};
 use tokio::time::Instant;
 
@@ -34,13 +35,17 @@ pub(super) struct Archiver(pub(super) MasterContext);
 impl Reconciler for Archiver {
     async fn run_once(&mut self) {
         tokio::time::sleep(ARCHIVE_INTERVAL).await;
-        match auto_archive(self.0.clone(), Some(ARCHIVE_AFTER)).await {
-            Ok(AutoArchiveResult { archived: 0, .. }) => {}
+        let Self(context) = self;
+        match auto_archive(context.clone(), Some(ARCHIVE_AFTER)).await {
             Ok(AutoArchiveResult { archived, left }) => {
-                tracing::info!(archived, left, "old jobs archived");
+                if archived > 0 {
+                    tracing::info!(archived, left, "old jobs archived");
+                }
+                context.tasks.record_success(TaskKind::Archive, context.now());
             }
             Err(fault) => {
                 tracing::warn!(fault = fault.one_line(), "old jobs were not archived");
+                context.tasks.record_failure(TaskKind::Archive, fault.one_line());
             }
         }
     }

@@ -14,6 +14,7 @@ use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Revision};
 use gantry_model::messages::{HoldMasterIp, MasterIpStatus, ReleaseMasterIp, master_ip_path};
+use gantry_model::tasks::TaskKind;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -198,6 +199,10 @@ async fn hold_address(context: &MasterContext, address: MasterIp, reconciled: Re
     let reply = agent.ask(message, CHANGE_TIMEOUT).await;
     let failure = reply.unwrap_or_else(|error| Err(Fault::from_ask(&error))).err();
     warn_if_changed("the master IP is not up", failure.as_ref(), before.failure.as_ref());
+    match &failure {
+        Some(fault) => context.tasks.record_failure(TaskKind::MasterIp, fault.one_line()),
+        None => context.tasks.record_success(TaskKind::MasterIp, context.now()),
+    }
     context.master_ip.set(IpState { held: held_now(failure.is_none()), failure, reconciled });
 }
 
@@ -211,6 +216,7 @@ async fn release_address(context: &MasterContext, reconciled: Revision, timeout:
         failure.as_ref(),
         before.failure.as_ref(),
     );
+    context.tasks.clear_failure(TaskKind::MasterIp);
     // After a failure, the node keeps retrying without another request.
     context.master_ip.set(IpState { held: None, failure, reconciled });
 }

@@ -20,6 +20,7 @@ use gantry_model::messages::{
     FollowMaster, InstallTerm, LeaveCluster, MembershipStatus, RaftMembers,
 };
 use gantry_model::rpc::calls::node_path;
+use gantry_model::tasks::TaskKind;
 use gantry_store::MembershipRepr;
 use gantry_wire::{AskError, NotDelivered, Role};
 use tokio::time::Instant;
@@ -174,20 +175,7 @@ impl MembershipReconciler {
         if state.divergence().is_some() || state.has_ended() {
             return false;
         }
-        if state.trust.key_is_known
-            && self.last_key_rotation.is_none_or(|at| at.elapsed() >= KEY_ROTATION_RETRY_DELAY)
-        {
-            self.last_key_rotation = Some(Instant::now());
-            match cluster_key::rotate(&self.context).await {
-                Ok(generation) => tracing::info!(%generation, "the cluster key was replaced"),
-                Err(fault) => {
-                    tracing::warn!(
-                        fault = fault.one_line(),
-                        "could not replace the cluster key; former candidates still know it"
-                    );
-                }
-            }
-        }
+        self.rotate_known_key(&state).await;
         self.notify_removed_nodes(&state);
         let mut members = membership_from_repr(&self.context.store.members());
         self.poll_nodes(&state, &members).await;
@@ -209,7 +197,10 @@ impl MembershipReconciler {
         members.unreachable =
             member_ids.filter(|node| *node != leader && !is_connected(*node)).collect();
         let step = state.next_membership_step(leader, &requests, &members, &replies.collect());
-        let Some(step) = step else { return false };
+        let Some(step) = step else {
+            self.record_outcome(&state, &members);
+            return false;
+        };
         if let MembershipStep::TransferLeadership(_) = &step {
             let tried_recently =
                 self.last_handover.is_some_and(|at| at.elapsed() < HANDOVER_RETRY_DELAY);
@@ -223,6 +214,7 @@ impl MembershipReconciler {
             Err(fault) => {
                 let fault = fault.one_line();
                 tracing::warn!(?step, fault, "could not change which nodes hold the log");
+                self.context.tasks.record_failure(TaskKind::Membership, fault);
                 // One of the new voters may have died since its reply, so poll them all again.
                 if let MembershipStep::SetVoters(voters) = &step {
                     self.last_requests.retain(|node, _| !voters.contains(node));
@@ -230,6 +222,51 @@ impl MembershipReconciler {
                 false
             }
         }
+    }
+
+    /// Replaces the cluster key if a former candidate knows it.
+    async fn rotate_known_key(&mut self, state: &ClusterState) {
+        let tasks = &self.context.tasks;
+        if !state.trust.key_is_known {
+            return tasks.clear_failure(TaskKind::KeyRotation);
+        }
+        if self.last_key_rotation.is_some_and(|at| at.elapsed() < KEY_ROTATION_RETRY_DELAY) {
+            return;
+        }
+        self.last_key_rotation = Some(Instant::now());
+        match cluster_key::rotate(&self.context).await {
+            Ok(generation) => {
+                tracing::info!(%generation, "the cluster key was replaced");
+                tasks.record_success(TaskKind::KeyRotation, self.context.now());
+            }
+            Err(fault) => {
+                let fault = fault.one_line();
+                tracing::warn!(
+                    fault,
+                    "could not replace the cluster key; former candidates still know it"
+                );
+                tasks.record_failure(TaskKind::KeyRotation, fault);
+            }
+        }
+    }
+
+    /// Records a round without a step, which also happens if a candidate never takes its role.
+    /// Candidates that are down have findings of their own.
+    fn record_outcome(&self, state: &ClusterState, members: &Membership) {
+        let context = &self.context;
+        let wanted = state.desired_members(context.config.node, &context.requests.snapshot());
+        for node in wanted.into_iter().filter(|node| context.reaches(*node)) {
+            let missing = if !members.contains(&node) {
+                "the log"
+            } else if context.keyless_candidates.lock().contains(&node) {
+                "the cluster key"
+            } else {
+                continue;
+            };
+            let reason = format!("node {} does not have {missing}", state.name_of_node(node));
+            return context.tasks.record_failure(TaskKind::Membership, reason);
+        }
+        context.tasks.record_success(TaskKind::Membership, context.now());
     }
 
     /// Records which candidates lack the cluster key. As the master, they could not unseal secrets.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use gantry_model::messages::SelfFence;
 use gantry_model::rpc::calls::node_path;
+use gantry_model::tasks::TaskKind;
 
 use super::Reconciler;
 use crate::context::MasterContext;
@@ -30,13 +31,14 @@ impl Reconciler for NodeHealthReconciler {
         let is_enabled =
             state.cluster.as_ref().is_some_and(|cluster| cluster.settings.maintain_node_health);
         if !is_enabled || state.watcher_pause(context.now()).is_some() {
-            return;
+            return context.tasks.clear_failure(TaskKind::NodeHealth);
         }
         let message = SelfFence { term: context.term };
         let requests = state.nodes.values().filter(|node| node.offline).map(|node| {
             let agent = context.system.remote::<SelfFence>(node.uuid.into(), node_path(node.uuid));
             async move { (&node.name, agent.ask(message, REPLY_TIMEOUT).await) }
         });
+        let mut failure = None;
         for (node, answer) in futures_util::future::join_all(requests).await {
             match answer {
                 Ok(Ok(stopped)) if stopped.is_empty() => {}
@@ -47,10 +49,15 @@ impl Reconciler for NodeHealthReconciler {
                 Ok(Err(fault)) => {
                     let fault = fault.one_line();
                     tracing::warn!(%node, fault, "an offline node could not stop what it runs");
+                    failure = Some(format!("node {node}: {fault}"));
                 }
                 // The node is down, as expected.
                 Err(_) => {}
             }
+        }
+        match failure {
+            Some(reason) => context.tasks.record_failure(TaskKind::NodeHealth, reason),
+            None => context.tasks.record_success(TaskKind::NodeHealth, context.now()),
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::params::HypervisorKind;
 use crate::rpc::memory_table::Fingerprint;
 use crate::rpc::report::{GuestReport, NodeInfo};
 use crate::storage_units::{ProviderReport, StorageKind, StorageUnit, VolumeReport};
+use crate::tasks::MasterTask;
 use crate::units::{MiB, Timestamp};
 use crate::verify::{HealthCheck, HealthReport};
 
@@ -111,6 +112,8 @@ pub enum FactQuery {
     /// A new certificate authority with a sealed key. The leader answers this query itself, because
     /// no other node can seal.
     NewAuthority,
+    /// The outcomes of the tasks that run without a job. The leader answers this query itself.
+    MasterTasks,
     /// Creates a socket through which a delay can be interrupted. The node removes the socket if no
     /// delay uses it.
     DelaySocket,
@@ -167,6 +170,7 @@ impl FactQuery {
             Self::CrossClusterOffer { .. } => "query another cluster",
             Self::Image { .. } => "inspect an image",
             Self::NewAuthority => "create a CA",
+            Self::MasterTasks => "list its background tasks",
             Self::DelaySocket => "create a socket",
             Self::Hooks { .. } => "list its hooks",
             Self::HasAllocator { .. } | Self::Allocator { .. } => "run an iallocator",
@@ -231,6 +235,7 @@ pub enum Fact {
     },
     /// The public record and the sealed key of a new CA, which is not yet trusted anywhere.
     NewAuthority(Box<(CaRecord, SealedSecret)>),
+    MasterTasks(Vec<MasterTask>),
     /// The socket was created.
     DelaySocket {
         /// An absolute path.

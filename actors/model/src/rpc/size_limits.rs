@@ -340,6 +340,7 @@ impl Fact {
             | Self::NewAuthority(_)
             | Self::HasAllocator
             | Self::Watchdog
+            | Self::MasterTasks(_)
             | Self::Power(_)
             | Self::Allocator { .. } => {}
         }

@@ -122,6 +122,7 @@ codes! {
     RepositoryPrune "EREPOSITORYPRUNE" Repository Config;
     RepositoryDamage "EREPOSITORYDAMAGE" Repository Config;
     ClusterWorkflow "ECLUSTERWORKFLOW" Cluster Config;
+    ClusterTask "ECLUSTERTASK" Cluster Config;
     NodeOrphanLv "ENODEORPHANLV" Node Orphans;
     NodeN1 "ENODEN1" Node Redundancy;
     NodeHooks "ENODEHOOKS" Node Hooks;

@@ -5,9 +5,10 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::ClusterVerifyConfig;
-use gantry_model::rpc::facts::Facts;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::verify::ReportOptions;
 
 use crate::verify::ActiveChanges;
@@ -16,10 +17,15 @@ use crate::{LogicalUnit, one_stage, verify};
 impl LogicalUnit for ClusterVerifyConfig {
     /// The report's lines, and whether the report is free of errors.
     type Plan = (Vec<String>, bool);
+    const ON_MASTER_ONLY: bool = true;
     const UPDATES_CONFIG: bool = false;
 
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Ok(Vec::from_iter(state.master.map(|master| (master, FactQuery::MasterTasks))))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
@@ -35,6 +41,11 @@ impl LogicalUnit for ClusterVerifyConfig {
             &ActiveChanges::default().with_running_jobs(state),
             facts.now,
         )?;
+        if let Some(master) = state.master
+            && let Some(Fact::MasterTasks(tasks)) = facts.get(master, &FactQuery::MasterTasks)
+        {
+            verify::add_master_tasks(&mut part, tasks);
+        }
         verify::truncate_findings(&mut part);
         wording.apply(&mut part);
         Ok((wording.format_part(&part, facts.now), part.is_healthy()))

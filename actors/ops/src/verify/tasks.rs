@@ -6,9 +6,9 @@
 use gantry_engine::state::{ClusterState, TaskProblem, TaskSubject};
 use gantry_link::identity::LEAF_LIFETIME_DAYS;
 use gantry_model::config::backups::BackupId;
-use gantry_model::tasks::{TaskKind, TaskSuccess};
+use gantry_model::tasks::{MasterTask, TaskKind, TaskSuccess};
 use gantry_model::units::Timestamp;
-use gantry_model::verify::{Code, Problem};
+use gantry_model::verify::{Code, Problem, VerifyReportPart};
 use gantry_model::workflows::WorkflowStatus;
 
 use super::config::DAY_S;
@@ -64,6 +64,22 @@ pub(super) fn check(state: &ClusterState, now: Timestamp, findings: &mut Finding
             findings.add_warning(Code::ClusterWorkflow, "", text, fix);
         }
     }
+}
+
+/// Adds the findings and the last successes of the master's own tasks to `part`.
+pub fn add_master_tasks(part: &mut VerifyReportPart, tasks: &[MasterTask]) {
+    let mut findings = Findings::default();
+    for MasterTask { kind, last_success, failure } in tasks {
+        let success = |at| TaskSuccess { task: *kind, object: String::new(), at };
+        part.successes.extend(last_success.map(success));
+        if let Some(reason) = failure {
+            let name = kind.as_str();
+            let text = format!("the master's task {name} fails: {reason}");
+            let fix = "remove the cause; the master keeps trying".to_owned();
+            findings.add_error(Code::ClusterTask, name, text, fix);
+        }
+    }
+    part.findings.extend(findings.0);
 }
 
 fn add_task_problem(problem: &TaskProblem<'_>, findings: &mut Findings) {

@@ -8,6 +8,7 @@ use gantry_model::config::Node;
 use gantry_model::fencing::AbsenceKind;
 use gantry_model::ids::NodeUuid;
 use gantry_model::notifications::{Severity, Subject};
+use gantry_model::tasks::TaskKind;
 use gantry_model::units::Timestamp;
 use gantry_model::verify::{Code, Problem};
 
@@ -109,6 +110,9 @@ pub(super) fn is_consequence(
             let is_about_replica =
                 matches!(subject.code, Code::InstanceBadNode | Code::InstanceFaultyDisk);
             absent.contains(&instance.primary) || (lacks_secondary && is_about_replica)
+        }
+        Some(Object::Cluster) if subject.code == Code::ClusterTask => {
+            !absent.is_empty() && subject.object == TaskKind::Membership.as_str()
         }
         Some(Object::Cluster) => {
             !absent.is_empty() && check_candidate_pool(state).as_ref() == Some(problem)
