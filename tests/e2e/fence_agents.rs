@@ -142,3 +142,16 @@ fn verify_reports_the_controller_of_another_machine() {
     controller.assign_to(&cluster, "node1.t", PASSWORD);
     wait_for_finding(&cluster, "has the same controller");
 }
+
+#[test]
+#[ignore = "needs fence-agents and openipmi"]
+fn a_live_verify_asks_the_controller_at_once() {
+    let cluster = Cluster::with_nodes(2);
+    let controller = Controller::start(&cluster);
+    controller.assign_to(&cluster, "node2.t", PASSWORD);
+    let verify_live =
+        || cluster.gantry(&["cluster", "verify", "--live", "--error-codes"]).to_string();
+    assert!(!verify_live().contains("ENODECONTROLLER"));
+    fs::write(controller.dir.join("power"), "0").expect("written");
+    assert!(verify_live().contains("reports it as off while it runs"));
+}

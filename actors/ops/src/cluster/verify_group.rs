@@ -1,5 +1,5 @@
-//! OP_CLUSTER_VERIFY_GROUP: verifies the nodes of a group and runs the `cluster-verify` hooks on
-//! them.
+//! OP_CLUSTER_VERIFY_GROUP: verifies the nodes of a group, runs the `cluster-verify` hooks on them
+//! and asks their management controllers.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -13,17 +13,18 @@ use gantry_model::verify::{Code, Finding, Problem, ReportOptions, VerifyReportPa
 use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
-use crate::verify::{CheckDepth, Evidence};
+use crate::verify::{CheckDepth, ControllerProbe, Evidence};
 use crate::{Hook, HookEnv, HookObject, LogicalUnit, hooks, verify};
 
 const HOOK: &str = "cluster-verify";
 
-/// The findings, and the hook scripts that still have to run.
+/// The findings, and the hook scripts and fence agents that still have to run.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     lines: Vec<String>,
     is_good: bool,
     hooks: HookPlan,
+    controllers: Vec<ControllerProbe>,
 }
 
 fn report_options(op: &ClusterVerifyGroup) -> ReportOptions<'_> {
@@ -41,8 +42,8 @@ fn online_nodes(op: &ClusterVerifyGroup, state: &ClusterState) -> Result<Vec<Nod
     Ok(nodes.filter(|node| !node.offline).map(|node| node.uuid).collect())
 }
 
-/// Returns a finding for each node on which scripts failed. Their output is already in the job log.
-fn report_failed_hooks(
+/// Returns the findings of the hook scripts and the fence agents. Their output is in the job log.
+fn report_failed_programs(
     op: &ClusterVerifyGroup,
     plan: &Plan,
     done: &[StepRecord],
@@ -55,10 +56,17 @@ fn report_failed_hooks(
         };
         let fix = "repair what it reports, or remove it; its output is in the warning above";
         let problem = Problem::new(Code::NodeHooks, text, fix.to_owned());
-        let problem = problem.error_if(!op.ignore_errors.contains(&Code::NodeHooks));
-        Some(Finding { object: run.node_name.to_string(), problem, since: None, cause: None })
+        Some((run.node_name.clone(), problem))
     };
-    let findings = plan.hooks.runs.iter().zip(done.iter().skip(1)).filter_map(failure).collect();
+    let of_hooks = plan.hooks.runs.iter().zip(done.iter().skip(1)).filter_map(failure);
+    let probes = plan.controllers.iter().zip(done.iter().skip(1 + plan.hooks.runs.len()));
+    let of_controllers = probes.filter_map(|(probe, record)| probe.find_problem(record));
+    let mut findings = Vec::new();
+    for (node, problem) in of_hooks.chain(of_controllers) {
+        let is_error = !op.ignore_errors.contains(&problem.code);
+        let problem = problem.error_if(is_error);
+        findings.push(Finding { object: node.to_string(), problem, since: None, cause: None });
+    }
     VerifyReportPart { findings, ..VerifyReportPart::default() }
 }
 
@@ -96,13 +104,16 @@ impl LogicalUnit for ClusterVerifyGroup {
         });
         let hook = Hook::for_nodes(HOOK, HookObject::Cluster, online_nodes(self, state)?);
         let hooks = hooks::plan_post_scripts(&self.clone().into(), &hook, env, state, facts);
-        Ok(Plan { lines, is_good: part.is_healthy(), hooks })
+        let reachable = state.nodes_in(group).filter(|node| evidence.is_reachable(node));
+        let controllers = reachable.filter_map(|node| ControllerProbe::new(state, node)).collect();
+        Ok(Plan { lines, is_good: part.is_healthy(), hooks, controllers })
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let mut steps = vec![verify::report_step("report the findings", &plan.lines)];
         steps.extend(plan.hooks.runs.iter().map(|run| plan.hooks.step(run)));
-        let failed = report_failed_hooks(self, plan, done).findings;
+        steps.extend(plan.controllers.iter().map(ControllerProbe::step));
+        let failed = report_failed_programs(self, plan, done).findings;
         if !failed.is_empty() {
             let lines: Vec<_> =
                 failed.iter().map(|finding| report_options(self).format_finding(finding)).collect();
@@ -112,6 +123,6 @@ impl LogicalUnit for ClusterVerifyGroup {
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        Ok(plan.is_good && report_failed_hooks(self, plan, done).is_healthy())
+        Ok(plan.is_good && report_failed_programs(self, plan, done).is_healthy())
     }
 }

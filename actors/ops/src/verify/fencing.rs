@@ -1,10 +1,57 @@
 //! Reports nodes that were fenced or are absent, and whatever would prevent fencing.
 
+use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
 use gantry_model::fencing::{Absence, AbsenceKind, ControllerProblem, Fenced, Proof};
+use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
+use gantry_model::names::NodeName;
+use gantry_model::oob::{OobAction, OobAnswer, PowerControl};
+use gantry_model::opcodes::OOB_TIMEOUT;
+use gantry_model::rpc::calls::{CallWithAnswer as _, NodeOob};
 use gantry_model::verify::{Code, Problem};
+use serde::{Deserialize, Serialize};
 
-use super::{Findings, Scope};
+use super::{CheckDepth, Findings, Scope};
+
+/// A request of `verify --live` to the controller of a running node.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ControllerProbe {
+    master: NodeUuid,
+    call: NodeOob,
+}
+
+impl ControllerProbe {
+    /// Returns `None` unless the node has a fence agent that would be used.
+    pub(crate) fn new(state: &ClusterState, node: &Node) -> Option<Self> {
+        let agent = state.fence_agent(node).filter(|_| state.can_fence_by_power(node))?;
+        let call = NodeOob {
+            control: PowerControl::Agent(agent),
+            action: OobAction::PowerStatus,
+            about: node.name.clone(),
+            timeout: OOB_TIMEOUT,
+        };
+        Some(Self { master: state.master?, call })
+    }
+
+    /// The step releases all locks, so that a dead controller delays no other job.
+    pub(crate) fn step(&self) -> Step {
+        let name = format!("ask the controller of node {}", self.call.about);
+        let action = StepAction::call(self.master, self.call.clone());
+        Step::new(name, action).may_fail().keep_locks(Vec::new())
+    }
+
+    pub(crate) fn find_problem(&self, record: &StepRecord) -> Option<(NodeName, Problem)> {
+        let problem = match record.result.as_ref()? {
+            StepResult::Failed(fault) => ControllerProblem::Failed(fault.one_line()),
+            StepResult::Done(outcome) => match NodeOob::answer(outcome)? {
+                OobAnswer::Powered(false) => ControllerProblem::ReportsOff,
+                OobAnswer::Powered(true) | OobAnswer::Health(_) => return None,
+            },
+        };
+        Some((self.call.about.clone(), controller_problem(&self.call.about, &problem)))
+    }
+}
 
 pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     check_watchdog_mode(scope, findings);
@@ -27,8 +74,11 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
             let fix = format!("see `gnt-job info {job}`");
             findings.add_error(Code::NodeController, name, text.to_owned(), fix);
         }
-        if let Some(problem) = &node.fencing.controller_problem {
-            findings.add(name, controller_problem(node, problem));
+        let is_probed = scope.evidence.depth == CheckDepth::Live
+            && scope.evidence.is_reachable(node)
+            && ControllerProbe::new(scope.state, node).is_some();
+        if !is_probed && let Some(problem) = &node.fencing.controller_problem {
+            findings.add(name, controller_problem(&node.name, problem));
         }
     }
 }
@@ -80,7 +130,7 @@ fn absence_problem(scope: &Scope<'_>, node: &Node, absence: Absence) -> Problem 
     Problem::new(Code::NodeAbsent, text, fix).error_if(false)
 }
 
-fn controller_problem(node: &Node, problem: &ControllerProblem) -> Problem {
+fn controller_problem(name: &NodeName, problem: &ControllerProblem) -> Problem {
     let text = match problem {
         ControllerProblem::Failed(reason) => format!("its fence agent fails: {reason}"),
         ControllerProblem::ReportsOff => {
@@ -90,7 +140,6 @@ fn controller_problem(node: &Node, problem: &ControllerProblem) -> Problem {
             format!("node {other} has the same controller and plug, so neither is used for fencing")
         }
     };
-    let name = &node.name;
     let fix = format!("check its fence_* parameters; `gnt-node power status {name}` tests them");
     Problem::new(Code::NodeController, text, fix)
 }

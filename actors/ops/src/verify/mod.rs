@@ -35,6 +35,7 @@ pub use self::config::check_config;
 pub use self::evidence::{
     ActiveChanges, CheckDepth, Evidence, HealthCheckRecord, build_health_checks,
 };
+pub(crate) use self::fencing::ControllerProbe;
 pub(crate) use self::tasks::TASK_CODES;
 pub use self::tasks::add_master_tasks;
 use super::one_stage;
