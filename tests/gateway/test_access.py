@@ -259,7 +259,7 @@ class Console(ClusterTestCase):
         login = base64.b64encode(f"tenant:{PASSWORD}".encode()).decode()
         connection = self.enterContext(socket.create_connection(("127.0.0.1", gateway.port), 60))
         connection.sendall(f"GET /3/instances/guest/serial HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
-                           f"Sec-WebSocket-Key: a\r\nAuthorization: Basic {login}\r\n\r\n".encode())
+                           f"Sec-WebSocket-Key: a\r\nSec-WebSocket-Version: 13\r\nAuthorization: Basic {login}\r\n\r\n".encode())
         wait_until("the guest talks", lambda: b"TICK" in connection.recv(9999))
         self.addCleanup(self.await_nodes)
         for pid in map(self.daemon, ["node1", "node3"]):

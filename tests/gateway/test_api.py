@@ -80,6 +80,16 @@ class Api(ClusterTestCase):
         self.assertEqual(late.status, 412, late.text)
         self.assertEqual(self.api.get("/3/instances/web2")["be/vcpus"], 2)
 
+    def test_head_has_the_headers_of_get(self):
+        head, get = (self.api.call(f"{method} /3/networks/lan") for method in ["HEAD", "GET"])
+        self.assertEqual((head.status, head.headers["ETag"], head.text), (200, get.headers["ETag"], ""))
+        self.assertEqual(self.api.call("HEAD /3/networks/lan", user=None).status, 401)
+
+    def test_names_in_a_path_are_decoded_and_never_empty(self):
+        self.assertEqual(self.api.get("/2/nodes/node1%2Edemo")["name"], "node1.demo")
+        for path in ["/2/nodes/%ff", "/2/nodes//tags", "/3/instances//usage"]:
+            self.assertEqual(self.api.call(f"GET {path}").status, 404, path)
+
     def test_a_plan_changes_nothing(self):
         jobs = self.api.get("/3/jobs")["total"]
         self.assertTrue(self.api.call("POST /3/instances/web3/stop?plan=1").json["ops"][0]["steps"])

@@ -3,18 +3,18 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use axum::extract::WebSocketUpgrade;
 use gantry_client::Client;
 use gantry_model::ids::JobId;
 use gantry_model::query::Resource;
 use hyper::HeaderMap;
 use hyper::header::AsHeaderName;
-use hyper::upgrade::OnUpgrade;
 use serde_json::{Value, json};
 
 use crate::auth::Caller;
 use crate::auth::rights::{Level, Subject};
 use crate::response::{ApiError, ApiResult};
-use crate::routes::{ArgumentKind, Route};
+use crate::routes::{ArgumentKind, Mode, Route};
 use crate::{Gateway, tables};
 
 pub(crate) struct Call {
@@ -33,7 +33,7 @@ pub(crate) struct Call {
     pub(crate) body: Value,
     /// The instance in the path, if the user's right to it comes from a scope.
     pub(crate) subject: Option<Subject>,
-    pub(crate) upgrade: Option<OnUpgrade>,
+    pub(crate) upgrade: Option<WebSocketUpgrade>,
 }
 
 /// Parses the query string. API version 2 ignores unknown arguments, as in Ganeti; version 3
@@ -52,7 +52,7 @@ pub(crate) fn parse_arguments(
                 )));
             }
             // OIDC providers add their own arguments to the callback.
-            if route.is_version_3() && route.path != "/3/oidc/callback" {
+            if route.is_version_3() && route.mode != Mode::SingleSignOn {
                 return Err(ApiError::bad_request(format!(
                     "this request has no argument {name:?}"
                 )));
@@ -159,7 +159,7 @@ impl Call {
     ) -> ApiResult<Value> {
         let names = Vec::from_iter(self.parameters.first().map(|_| self.key().to_owned()));
         let found = tables::to_objects(self.client.query(resource, fields, &names).await?).next();
-        found.ok_or_else(|| ApiError::not_found("Nothing matches the given URI"))
+        found.ok_or_else(ApiError::unknown_path)
     }
 
     /// The fields that all audit log entries for this request share.

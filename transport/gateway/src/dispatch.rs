@@ -1,27 +1,29 @@
-//! Request dispatch. Each request is checked in this order: route, origin, login, limits, rights,
-//! body, and rights again.
+//! Request dispatch. Each request is checked in this order: origin, login, limits, rights, body,
+//! and rights again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
+use axum::RequestPartsExt as _;
+use axum::body::{Body, to_bytes};
+use axum::extract::{RawPathParams, Request};
 use hyper::header::{self, HeaderName};
-use hyper::{HeaderMap, Request, StatusCode};
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 use uuid::Uuid;
 
+use crate::Gateway;
 use crate::auth::Caller;
 use crate::auth::oidc::is_secure;
 use crate::auth::rights::Level;
 use crate::auth::users::REALM;
 use crate::call::{self, Call};
 use crate::response::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
-use crate::routes::{Action, Permission, ROUTES, Route, is_version_3};
+use crate::routes::{Action, Mode, Permission, Route};
 use crate::server::Peer;
-use crate::{Gateway, web};
 
 /// The timeout for a response. It is longer than the client retries a submission, whose outcome
 /// would otherwise be unknown.
@@ -39,21 +41,15 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) async fn respond(
     gateway: Arc<Gateway>,
-    request: Request<Incoming>,
-    peer: Arc<Peer>,
+    route: &'static Route,
+    request: Request,
 ) -> HttpResponse {
-    let is_v3 = is_version_3(request.uri().path());
     let is_script = request.headers().get("sec-fetch-mode").is_some_and(|mode| mode != "navigate");
     let timed_out =
         || ApiError::new(StatusCode::GATEWAY_TIMEOUT, "deadline_exceeded", "no answer in time");
-    let result = match web::serve_file(&request) {
-        Some(file) => Ok(file),
-        None => timeout(RESPONSE_TIMEOUT, route_request(gateway, request, &peer))
-            .await
-            .unwrap_or_else(|_| Err(timed_out())),
-    };
-    let response = result.unwrap_or_else(|error| {
-        let response = if is_v3 { error.to_v3_response() } else { error.to_v2_response() };
+    let result = timeout(RESPONSE_TIMEOUT, run_request(gateway, route, request)).await;
+    result.unwrap_or_else(|_| Err(timed_out())).unwrap_or_else(|error| {
+        let response = error.to_response(route.path);
         match error.status {
             // With this header, a browser would show its own login dialog over the web interface.
             StatusCode::UNAUTHORIZED if !is_script => {
@@ -62,38 +58,20 @@ pub(crate) async fn respond(
             StatusCode::TOO_MANY_REQUESTS => response.with_header(header::RETRY_AFTER, "6"),
             _ => response,
         }
-    });
-    let is_cacheable = response.headers().contains_key(header::ETAG);
-    response
-        .with_header(header::SERVER, concat!("Gantry ", env!("CARGO_PKG_VERSION")))
-        .with_header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
-        .with_header(
-            header::CACHE_CONTROL,
-            if is_cacheable { "private, no-cache" } else { "no-store" },
-        )
+    })
 }
 
-fn find_route(
-    method: &str,
-    path: &str,
-) -> ApiResult<(&'static Route, Vec<(&'static str, String)>)> {
-    let mut allowed_methods = Vec::new();
-    for route in ROUTES.iter() {
-        match route.match_path(path) {
-            Some(parameters) if route.method == method => return Ok((route, parameters)),
-            Some(_) => allowed_methods.push(route.method),
-            None => {}
-        }
+/// The decoded path parameters, in the order of the path.
+async fn extract_parameters(
+    route: &Route,
+    head: &mut Parts,
+) -> ApiResult<Vec<(&'static str, String)>> {
+    let values: RawPathParams = head.extract().await.map_err(|_| ApiError::unknown_path())?;
+    // To a handler, an empty name would mean the cluster or all objects.
+    if values.iter().any(|(_, value)| value.is_empty()) {
+        return Err(ApiError::unknown_path());
     }
-    let text = format!(
-        "Method {method} is unsupported for path {path}; use {}",
-        allowed_methods.join(" or ")
-    );
-    Err(match (allowed_methods.is_empty(), is_version_3(path)) {
-        (true, _) => ApiError::not_found("Nothing matches the given URI"),
-        (false, true) => ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_input", text),
-        (false, false) => ApiError::new(StatusCode::NOT_IMPLEMENTED, "wrong_input", text),
-    })
+    Ok(route.parameters().zip(values.iter().map(|(_, value)| value.to_owned())).collect())
 }
 
 /// Detects CSRF: browsers attach cookies and saved passwords to requests that other sites trigger.
@@ -109,17 +87,14 @@ fn is_cross_site(headers: &HeaderMap) -> bool {
     }
 }
 
-async fn route_request(
-    gateway: Arc<Gateway>,
-    mut request: Request<Incoming>,
-    peer: &Peer,
-) -> ApiResult {
-    let (route, parameters) = find_route(request.method().as_str(), request.uri().path())?;
-    if is_cross_site(request.headers()) && !route.path.starts_with("/3/oidc/") {
+async fn run_request(gateway: Arc<Gateway>, route: &'static Route, request: Request) -> ApiResult {
+    let (mut head, body) = request.into_parts();
+    let peer: Arc<Peer> = head.extensions.remove().expect("the server adds it");
+    let parameters = extract_parameters(route, &mut head).await?;
+    if is_cross_site(&head.headers) && route.mode != Mode::SingleSignOn {
         return Err(ApiError::forbidden("requests from other web sites are not accepted"));
     }
-    let upgrade = request.extensions_mut().remove();
-    let (head, body) = request.into_parts();
+    let upgrade = head.extract().await.ok();
     let mut call = Call {
         client: gateway.client.clone().with_request_ids(Arc::new(Uuid::new_v4)),
         gateway: Arc::clone(&gateway),
@@ -148,8 +123,7 @@ async fn route_request(
     if let Err(error) = recheck_rights(&mut call).await {
         return Err(audit_denial(&call, error).await);
     }
-    // Long-polling requests count as streams instead.
-    let permit = permit.filter(|_| !route.path.ends_with("/wait"));
+    let permit = permit.filter(|_| route.mode != Mode::LongPoll);
     crate::submit::use_idempotency_key(&mut call);
     let trace = call.client.trace().0.simple().to_string();
     let span = tracing::debug_span!(
@@ -172,8 +146,8 @@ async fn route_request(
         result
     };
     // A change and its audit log entry are completed even if the client disconnects.
-    let result = match (route.method, &route.action) {
-        ("GET", Action::Handle(_)) => tokio::select! {
+    let result = match (&route.method, &route.action) {
+        (&Method::GET, Action::Handle(_)) => tokio::select! {
             biased;
             result = handler.instrument(span) => result,
             error = gateway.outage.wait_for_outage(),
@@ -268,14 +242,14 @@ pub(crate) async fn audit_denial(call: &Call, error: ApiError) -> ApiError {
     error
 }
 
-async fn read_body(call: &Call, body: Incoming) -> ApiResult<Value> {
+async fn read_body(call: &Call, body: Body) -> ApiResult<Value> {
     let bytes_max =
         if call.caller.rights.has(Level::Write) { WRITER_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
     let reject = |status, text: &str| ApiError::new(status, "wrong_input", text);
-    let read = timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await;
+    let read = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
     let read = read.map_err(|_| reject(StatusCode::REQUEST_TIMEOUT, "the body did not arrive"))?;
     let text = format!("the body is incomplete, or has more than {bytes_max} bytes");
-    let bytes = read.map_err(|_| reject(StatusCode::PAYLOAD_TOO_LARGE, &text))?.to_bytes();
+    let bytes = read.map_err(|_| reject(StatusCode::PAYLOAD_TOO_LARGE, &text))?;
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
@@ -307,15 +281,5 @@ mod tests {
         );
         assert!(is_rejected(&[("sec-fetch-site", "same-site")]));
         assert!(is_rejected(&[("origin", "http://a.example:5080")]));
-    }
-
-    // covers: X5
-    #[test]
-    fn wrong_method_is_501_in_v2_and_405_in_v3() {
-        let status =
-            |method, path| find_route(method, path).err().map(|error| error.status.as_u16());
-        assert_eq!(status("HEAD", "/2/info"), Some(501));
-        assert_eq!(status("PUT", "/3/nodes"), Some(405));
-        assert_eq!(status("GET", "/2/info/"), Some(404));
     }
 }

@@ -1,8 +1,8 @@
 //! The gateway, which serves a cluster over HTTP and over Ganeti's protocols.
 //!
-//! The gateway is an unprivileged client of the cluster. `routes` lists all requests, and
-//! `dispatch` takes each through login, permissions, limits and the audit log. `compat` holds the
-//! Ganeti services that are not part of the remote API.
+//! The gateway is an unprivileged client of the cluster. `routes` lists all requests, `router`
+//! hands them to axum, and `dispatch` takes each through login, permissions, limits and the audit
+//! log. `compat` holds the Ganeti services that are not part of the remote API.
 //!
 //! The gateway makes no decisions about the cluster: the master validates every job again.
 
@@ -20,6 +20,7 @@ mod metrics;
 mod outage;
 mod outbound;
 mod response;
+mod router;
 mod routes;
 mod server;
 mod submit;

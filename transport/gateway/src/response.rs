@@ -3,25 +3,25 @@
 use std::convert::Infallible;
 use std::io;
 
+use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use gantry_client::ClientError;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_wire::ErrorChain;
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full, StreamBody};
-use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 
-pub(crate) type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
+use crate::routes::is_version_3;
+
+pub(crate) type HttpResponse = Response<Body>;
 pub(crate) type ApiResult<T = HttpResponse> = Result<T, ApiError>;
 
 pub(crate) const JSON: &str = "application/json";
 
 pub(crate) fn bytes(media_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
-    Response::new(Full::new(body.into()).boxed_unsync()).with_header(CONTENT_TYPE, media_type)
+    Response::new(Body::from(body.into())).with_header(CONTENT_TYPE, media_type)
 }
 
 pub(crate) fn empty(status: StatusCode) -> HttpResponse {
@@ -30,7 +30,7 @@ pub(crate) fn empty(status: StatusCode) -> HttpResponse {
 
 /// A response that streams server-sent events.
 pub(crate) fn events(pieces: impl Stream<Item = Bytes> + Send + 'static) -> HttpResponse {
-    let body = StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync();
+    let body = Body::from_stream(pieces.map(Ok::<_, Infallible>));
     // nginx would otherwise buffer the events.
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     Response::new(body).with_header(CONTENT_TYPE, "text/event-stream").with_header(unbuffered, "no")
@@ -138,6 +138,10 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, "unknown_entity", text)
     }
 
+    pub(crate) fn unknown_path() -> Self {
+        Self::not_found("Nothing matches the given URI")
+    }
+
     pub(crate) fn too_many_requests(text: impl ToString) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", text)
     }
@@ -152,6 +156,11 @@ impl ApiError {
 
     fn title(&self) -> &'static str {
         self.status.canonical_reason().unwrap_or_default()
+    }
+
+    /// The error in the format of the API version that `path` belongs to.
+    pub(crate) fn to_response(&self, path: &str) -> HttpResponse {
+        if is_version_3(path) { self.to_v3_response() } else { self.to_v2_response() }
     }
 
     /// The error in Ganeti's RAPI format, whose text is escaped for HTML.

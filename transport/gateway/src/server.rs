@@ -1,12 +1,12 @@
-//! The HTTP server: accepts connections within limits and passes their requests to a handler.
+//! The HTTP server: accepts connections within limits and passes their requests to a router.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -19,8 +19,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tower::ServiceExt as _;
 
-use crate::response::HttpResponse;
 use crate::tls::Tls;
 use crate::{Gateway, GatewayError};
 
@@ -118,17 +118,16 @@ pub(crate) async fn start(
     let address = listener.local_addr().unwrap_or(address);
     let is_tls = tls.is_some();
     tracing::info!("serving http{}://{address}", if is_tls { "s" } else { "" });
-    let gateway = Arc::clone(gateway);
-    let respond = move |request, peer| crate::dispatch::respond(gateway.clone(), request, peer);
-    Ok(serve(listener, CONNECTIONS_MAX, tls, respond))
+    Ok(serve(listener, CONNECTIONS_MAX, tls, crate::router::build(gateway)))
 }
 
-/// Serves HTTP on at most `connections_max` connections at a time.
-pub(crate) async fn serve<F: Future<Output = HttpResponse> + Send + 'static>(
+/// Serves HTTP on at most `connections_max` connections at a time. Each request has an
+/// `Arc<Peer>` as an extension. Unlike `axum::serve`, this limits and times out connections.
+pub(crate) async fn serve(
     listener: TcpListener,
     connections_max: usize,
     tls: Option<Tls>,
-    respond: impl Fn(Request<Incoming>, Arc<Peer>) -> F + Clone + Send + Sync + 'static,
+    router: Router,
 ) {
     let permits = Arc::new(Semaphore::new(connections_max));
     let unauthenticated = UnauthenticatedCounts::default();
@@ -147,13 +146,10 @@ pub(crate) async fn serve<F: Future<Output = HttpResponse> + Send + 'static>(
         };
         let acceptor = tls.as_ref().map(Tls::acceptor);
         let peer = Arc::new(peer);
-        let respond = respond.clone();
+        let router = router.clone();
         tokio::spawn(async move {
             let _permit = permit;
-            if let Err(error) =
-                serve_connection(stream, acceptor, move |request| respond(request, peer.clone()))
-                    .await
-            {
+            if let Err(error) = serve_connection(stream, acceptor, router, peer).await {
                 tracing::debug!(%address, %error, "a connection has ended");
             }
         });
@@ -178,10 +174,11 @@ async fn handshake(tls: TlsAcceptor, mut stream: TcpStream) -> io::Result<TlsStr
     Err(io::Error::other("the client does not use TLS"))
 }
 
-async fn serve_connection<F: Future<Output = HttpResponse> + Send + 'static>(
+async fn serve_connection(
     stream: TcpStream,
     acceptor: Option<Result<TlsAcceptor, String>>,
-    respond: impl Fn(Request<Incoming>) -> F + Send + Sync + 'static,
+    router: Router,
+    peer: Arc<Peer>,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     stream.set_nodelay(true)?;
     setsockopt(&stream, sockopt::TcpUserTimeout, &STALL_TIMEOUT_MS)?;
@@ -189,9 +186,9 @@ async fn serve_connection<F: Future<Output = HttpResponse> + Send + 'static>(
         Some(tls) => Box::new(timeout(HEAD_TIMEOUT, Box::pin(handshake(tls, stream))).await??),
         None => Box::new(stream),
     };
-    let service = hyper::service::service_fn(move |request| {
-        let response = Box::pin(respond(request));
-        async { Ok::<_, Infallible>(response.await) }
+    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(Arc::clone(&peer));
+        router.clone().oneshot(request)
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);

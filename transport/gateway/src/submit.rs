@@ -190,7 +190,8 @@ pub(crate) fn use_idempotency_key(call: &mut Call) {
     // The result of a GET request's job may be cached for all users, so it must not be an old job.
     let key = call.header("idempotency-key").filter(|_| call.route.method != "GET");
     let Some(key) = key else { return };
-    let request = json!([call.route.method, call.path, call.arguments, call.body]).to_string();
+    let request =
+        json!([call.route.method.as_str(), call.path, call.arguments, call.body]).to_string();
     let hash = crate::sha256(&[call.caller.name.as_bytes(), key.as_bytes(), request.as_bytes()]);
     let base = uuid::Uuid::from_slice(&hash[..16]).expect("16 bytes");
     call.client = call.client.clone().with_request_ids(Arc::new(move || base));

@@ -1,13 +1,16 @@
 //! Serves the web interface, which is built from `cli/web/src` into `cli/web/dist`.
 
-use std::sync::OnceLock;
+use axum::Router;
+use axum::extract::{Path, Request};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::get;
+use hyper::{HeaderMap, Method, header};
+use tower_http::compression::{CompressionLayer, CompressionLevel};
 
-use bytes::Bytes;
-use hyper::header::{self, HeaderName};
-use hyper::{Method, Request, StatusCode};
+use crate::response::{ApiError, HttpResponse, ResponseExt as _};
 
-use crate::response;
-use crate::response::{HttpResponse, ResponseExt as _};
+const HOME: &str = "/ui/";
 
 /// The Content Security Policy. Nothing is loaded from other origins, and no other site may frame
 /// the page. The terminal needs inline styles, and the VNC viewer draws images from data URLs.
@@ -15,76 +18,38 @@ const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsa
     img-src 'self' data:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'";
 
-struct File {
-    name: &'static str,
-    content: &'static [u8],
-    /// The ETag and the gzipped content.
-    prepared: OnceLock<(String, Bytes)>,
+#[derive(rust_embed::Embed)]
+#[folder = "../../cli/web/dist"]
+struct Files;
+
+/// These routes need no login. Only they are compressed: the length of a compressed API response
+/// could reveal a secret in it.
+pub(crate) fn router() -> Router {
+    let serve_named =
+        async |Path(name): Path<String>, headers: HeaderMap| serve_file(&name, &headers);
+    Router::new()
+        .route("/ui", get(Redirect::to(HOME)))
+        .route(HOME, get(async |headers: HeaderMap| serve_file("index.html", &headers)))
+        .route("/ui/{name}", get(serve_named))
+        .layer(CompressionLayer::new().quality(CompressionLevel::Precise(3)))
 }
 
-macro_rules! files {
-    ($($name:literal)*) => {
-        [$(File {
-            name: $name,
-            content: include_bytes!(concat!("../../../cli/web/dist/", $name)),
-            prepared: OnceLock::new(),
-        }),*]
-    };
-}
-
-static FILES: [File; 8] = files!(
-    "index.html" "index.js" "index.css" "graphs.js" "serial.js" "display.js" "icon.svg"
-    "licenses.txt"
-);
-
-fn gzip(content: &[u8]) -> Bytes {
-    let head = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3];
-    let length = content.len() as u32;
-    let tail = [crc32fast::hash(content), length].map(u32::to_le_bytes).concat();
-    [&head[..], &miniz_oxide::deflate::compress_to_vec(content, 6), &tail].concat().into()
-}
-
-/// Returns the response if the request is for the web interface. These files need no login.
-pub(crate) fn serve_file<B>(request: &Request<B>) -> Option<HttpResponse> {
-    let path = request.uri().path();
-    let headers = request.headers();
-    let accepts = |name: HeaderName, word| {
-        headers
-            .get(name)
-            .and_then(|value| value.to_str().ok())
-            .is_some_and(|value| value.contains(word))
-    };
-    if request.method() != Method::GET {
-        return None;
+/// Sends browsers to the web interface. Other clients get Ganeti's response for `/`.
+pub(crate) async fn redirect_browsers(request: Request, next: Next) -> HttpResponse {
+    let accepted = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    if request.method() == Method::GET && accepted.is_some_and(|types| types.contains("text/html"))
+    {
+        return Redirect::to(HOME).into_response();
     }
-    // Clients other than browsers get Ganeti's response for `/`.
-    if path == "/ui" || (path == "/" && accepts(header::ACCEPT, "text/html")) {
-        return Some(response::empty(StatusCode::SEE_OTHER).with_header(header::LOCATION, "/ui/"));
-    }
-    let name =
-        Some(path.strip_prefix("/ui/")?).filter(|name| !name.is_empty()).unwrap_or("index.html");
-    let File { content, prepared, .. } = FILES.iter().find(|file| file.name == name)?;
-    let media_type = match name.rsplit('.').next() {
-        Some("html") => "text/html; charset=utf-8",
-        Some("js") => "text/javascript; charset=utf-8",
-        Some("css") => "text/css",
-        Some("svg") => "image/svg+xml",
-        _ => "text/plain; charset=utf-8",
-    };
-    let tag = || format!("\"{}\"", gantry_wire::hex(&crate::sha256(&[content])[..12]));
-    let (tag, gzipped) = prepared.get_or_init(|| (tag(), gzip(content)));
-    let response = crate::v3::respond_if_modified(headers, tag, || {
-        if accepts(header::ACCEPT_ENCODING, "gzip") {
-            response::bytes(media_type, gzipped.clone())
-                .with_header(header::CONTENT_ENCODING, "gzip")
-        } else {
-            response::bytes(media_type, *content)
-        }
-    });
-    Some(
-        response
-            .with_header(header::VARY, "Accept-Encoding")
-            .with_header(header::CONTENT_SECURITY_POLICY, CSP)
-            .with_header(header::REFERRER_POLICY, "same-origin"),
-    )
+    next.run(request).await
+}
+
+fn serve_file(name: &str, headers: &HeaderMap) -> HttpResponse {
+    let Some(file) = Files::get(name) else { return ApiError::unknown_path().to_response(HOME) };
+    let tag = format!("\"{}\"", gantry_wire::hex(&file.metadata.sha256_hash()[..12]));
+    let media_type = format!("{}; charset=utf-8", file.metadata.mimetype());
+    let content = || ([(header::CONTENT_TYPE, media_type)], file.data).into_response();
+    crate::v3::respond_if_modified(headers, &tag, content)
+        .with_header(header::CONTENT_SECURITY_POLICY, CSP)
+        .with_header(header::REFERRER_POLICY, "same-origin")
 }

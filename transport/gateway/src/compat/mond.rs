@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use gantry_client::{ATTEMPT_TIMEOUT, Client};
 use gantry_model::config::{COLLECTORS, ClusterSettings};
 use gantry_model::messages::{QueryThisNode, QueryVolumeDetails, local_path};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::Resource;
-use hyper::StatusCode;
+use hyper::{StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -302,14 +303,13 @@ pub(crate) async fn start(
     let listener = crate::server::bind(address, TcpListener::bind).await?;
     tracing::info!("serving mond at {}", listener.local_addr().unwrap_or(address));
     let shared = agent.clone();
-    let respond = move |request: hyper::Request<_>, _| {
-        let agent = shared.clone();
-        async move { agent.respond(request.uri().path()).await }
-    };
+    // Ganeti's agent ignores the method and repeated slashes, which routes cannot express.
+    let router =
+        Router::new().fallback(move |uri: Uri| async move { shared.respond(uri.path()).await });
     Ok(async move {
         tokio::join!(
             agent.run_background_tasks(),
-            crate::server::serve(listener, CONNECTIONS_MAX, None, respond)
+            crate::server::serve(listener, CONNECTIONS_MAX, None, router)
         );
     })
 }

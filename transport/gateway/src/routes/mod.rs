@@ -9,6 +9,7 @@ mod v3;
 use std::sync::LazyLock;
 
 use futures_util::future::BoxFuture;
+use hyper::Method;
 use serde_json::{Map, Value};
 
 use crate::auth::rights::Level;
@@ -33,6 +34,16 @@ pub(crate) enum Permission {
     Instance(Level),
     /// This level for at least one instance. The response contains only such instances.
     SomeInstances(Level),
+}
+
+/// The exceptions to the way in which requests are admitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Normal,
+    /// It counts as one of the user's streams, not as a request.
+    LongPoll,
+    /// Other sites may send a browser here, with arguments of their own.
+    SingleSignOn,
 }
 
 /// The type of a query argument.
@@ -92,10 +103,11 @@ pub(crate) enum Action {
 }
 
 pub(crate) struct Route {
-    pub(crate) method: &'static str,
+    pub(crate) method: Method,
     pub(crate) path: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) permission: Permission,
+    pub(crate) mode: Mode,
     pub(crate) arguments: Vec<Argument>,
     pub(crate) body: Option<Schema>,
     pub(crate) response: Schema,
@@ -136,10 +148,17 @@ impl Route {
         action: Action,
     ) -> Self {
         let (method, path) = request.split_once(' ').expect("a method and a path");
-        let arguments = Vec::new();
-        let body = None;
-        let response = Schema::Any;
-        Self { method, path, summary, permission, arguments, body, response, action }
+        Self {
+            method: method.parse().expect("a method"),
+            path,
+            summary,
+            permission,
+            mode: Mode::Normal,
+            arguments: Vec::new(),
+            body: None,
+            response: Schema::Any,
+            action,
+        }
     }
 
     pub(crate) fn is_version_3(&self) -> bool {
@@ -153,6 +172,10 @@ impl Route {
 
     fn requires(self, permission: Permission) -> Self {
         Self { permission, ..self }
+    }
+
+    fn with_mode(self, mode: Mode) -> Self {
+        Self { mode, ..self }
     }
 
     fn with_body(self, body: Schema) -> Self {
@@ -195,24 +218,6 @@ impl Route {
     pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static str> {
         self.path.split('/').filter_map(parameter_name)
     }
-
-    /// Returns the decoded path parameters if `path` matches this route.
-    pub(crate) fn match_path(&self, path: &str) -> Option<Vec<(&'static str, String)>> {
-        let mut segments = path.split('/');
-        let mut parameters = Vec::new();
-        for pattern in self.path.split('/') {
-            let segment = segments.next()?;
-            match parameter_name(pattern).filter(|_| !segment.is_empty()) {
-                Some(name) => {
-                    let text = percent_encoding::percent_decode_str(segment).decode_utf8().ok()?;
-                    parameters.push((name, text.into_owned()));
-                }
-                None if pattern == segment => {}
-                None => return None,
-            }
-        }
-        segments.next().is_none().then_some(parameters)
-    }
 }
 
 fn parameter_name(segment: &'static str) -> Option<&'static str> {
@@ -231,16 +236,6 @@ mod tests {
 
     fn request(route: &Route) -> String {
         format!("{} {}", route.method, route.path)
-    }
-
-    #[test]
-    fn no_request_matches_two_routes() {
-        for route in ROUTES.iter() {
-            let overlaps = |other: &&Route| {
-                other.method == route.method && other.match_path(route.path).is_some()
-            };
-            assert_eq!(ROUTES.iter().filter(overlaps).count(), 1, "{}", request(route));
-        }
     }
 
     #[test]
@@ -285,15 +280,5 @@ mod tests {
             "POST /3/instances/{instance_name}/reboot Instance(Operate)",
         ];
         assert_eq!(Vec::from_iter(open), expected);
-    }
-
-    #[test]
-    fn path_must_match_fully_and_parameters_are_decoded() {
-        let route =
-            ROUTES.iter().find(|route| route.path == "/2/nodes/{node_name}").expect("there");
-        assert_eq!(route.match_path("/2/nodes/a%2Eb"), Some(vec![("node_name", "a.b".to_owned())]));
-        for other in ["/2/nodes/", "/2/nodes/a/", "/2/nodes", "//2/nodes/a", "/2/nodes/%ff"] {
-            assert_eq!(route.match_path(other), None, "{other}");
-        }
     }
 }

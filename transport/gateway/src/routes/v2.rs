@@ -2,7 +2,7 @@
 
 use gantry_model::query::Resource;
 
-use super::{Argument, ArgumentKind, Permission, REASON, Route, argument, job, route};
+use super::{Argument, ArgumentKind, Mode, Permission, REASON, Route, argument, job, route};
 use crate::auth::rights::Level;
 use crate::v2::{adjust, cluster, jobs, objects};
 
@@ -266,7 +266,8 @@ fn job_routes() -> Vec<Route> {
             Permission::Login,
             "Wait for a change of it",
             jobs::wait,
-        ),
+        )
+        .with_mode(Mode::LongPoll),
         route("GET /2/filters", LIST, "List job filters", |call| {
             objects::list(call, Resource::Filter)
         })

@@ -2,7 +2,7 @@
 
 use gantry_model::query::Resource::{Group, Instance, Network, Node};
 
-use super::{Argument, ArgumentKind, Permission, REASON, Route, argument, job, route};
+use super::{Argument, ArgumentKind, Mode, Permission, REASON, Route, argument, job, route};
 use crate::auth::rights::Level;
 use crate::v3::schema::Schema;
 use crate::v3::{cluster, console, events, jobs, lists, openapi, session, usage};
@@ -73,6 +73,7 @@ fn login_routes() -> Vec<Route> {
             "Go to the provider",
             session::start_oidc_login,
         )
+        .with_mode(Mode::SingleSignOn)
         .returns(Schema::Redirect),
         route(
             "GET /3/oidc/callback",
@@ -81,6 +82,7 @@ fn login_routes() -> Vec<Route> {
             session::complete_oidc_login,
         )
         .with_arguments(&callback_arguments)
+        .with_mode(Mode::SingleSignOn)
         .returns(Schema::Redirect),
     ]
 }

@@ -6,29 +6,19 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use base64::Engine as _;
+use axum::extract::ws::{Message, WebSocket};
 use futures_util::{SinkExt as _, StreamExt as _};
 use gantry_client::{ATTEMPT_TIMEOUT, Client};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{ConnectDisplay, ConsoleChunk, ReadDisplay, WriteDisplay};
 use gantry_model::rpc::calls::instance_path;
 use gantry_model::units::Millis;
-use hyper::StatusCode;
-use hyper::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
-use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::auth::RECHECK_INTERVAL;
 use crate::auth::rights::Level;
 use crate::call::{Call, authorize};
-use crate::response;
-use crate::response::{ApiError, ApiResult, ResponseExt as _};
-
-/// The GUID for the `Sec-WebSocket-Accept` header, from RFC 6455.
-const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+use crate::response::{ApiError, ApiResult};
 
 /// After this long without output, a ping keeps proxies from closing the connection.
 const PING_INTERVAL_MS: u64 = 20_000;
@@ -38,8 +28,6 @@ const FRAME_BYTES_MAX: usize = 256 * 1024;
 
 /// The maximum amount of input that a node accepts in one message.
 const INPUT_BYTES_MAX: usize = 16 * 1024;
-
-type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
 
 /// A serial console, or a connection to a display.
 struct Console {
@@ -78,23 +66,14 @@ pub(crate) async fn open_display(call: Call) -> ApiResult {
 }
 
 async fn open(mut call: Call, is_display: bool) -> ApiResult {
-    let upgrade = call.upgrade.take();
-    let key = call.header(SEC_WEBSOCKET_KEY);
-    let (upgrade, key) =
-        upgrade.zip(key).ok_or_else(|| ApiError::bad_request("this needs a WebSocket"))?;
-    let algorithm = &ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
-    let accept_digest =
-        ring::digest::digest(algorithm, format!("{key}{WEBSOCKET_GUID}").as_bytes());
+    let upgrade =
+        call.upgrade.take().ok_or_else(|| ApiError::bad_request("this needs a WebSocket"))?;
     let permit = call.gateway.access.acquire_stream_permit(&call.caller)?;
     let instance = call.client.find_instance_uuid(call.key()).await?;
     call.run_audited(json!("console"), async { Ok(json!("opened")) }).await?;
-    tokio::spawn(async move {
+    let upgrade = upgrade.max_message_size(FRAME_BYTES_MAX).max_frame_size(FRAME_BYTES_MAX);
+    Ok(upgrade.on_upgrade(move |mut socket| async move {
         let _permit = permit;
-        let Ok(upgraded) = upgrade.await else { return };
-        let limit = Some(FRAME_BYTES_MAX);
-        let config = WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
-        let io = TokioIo::new(upgraded);
-        let mut socket = Socket::from_raw_socket(io, Role::Server, Some(config)).await;
         let mut line = Console { client: call.client.clone(), instance, display: None };
         let result = relay(&call, &mut line, is_display, &mut socket).await;
         if line.display.is_some() {
@@ -104,17 +83,10 @@ async fn open(mut call: Call, is_display: bool) -> ApiResult {
             if let Err(error) = result {
                 socket.send(text_frame(&json!({ "error": error.text }))).await?;
             }
-            socket.close(None).await
+            socket.close().await
         };
         let _best_effort = tokio::time::timeout(RECHECK_INTERVAL, close).await;
-    });
-    Ok(response::empty(StatusCode::SWITCHING_PROTOCOLS)
-        .with_header(CONNECTION, "Upgrade")
-        .with_header(UPGRADE, "websocket")
-        .with_header(
-            SEC_WEBSOCKET_ACCEPT,
-            &base64::engine::general_purpose::STANDARD.encode(accept_digest),
-        ))
+    }))
 }
 
 fn text_frame(value: &Value) -> Message {
@@ -134,7 +106,7 @@ async fn relay(
     call: &Call,
     line: &mut Console,
     is_display: bool,
-    socket: &mut Socket,
+    socket: &mut WebSocket,
 ) -> ApiResult<()> {
     check_right(call, line).await?;
     let mut hello = json!({});
@@ -164,7 +136,7 @@ async fn relay(
     };
     let input = async {
         while let Some(Ok(message)) = source.next().await {
-            if message.is_binary() || message.is_text() {
+            if matches!(message, Message::Binary(_) | Message::Text(_)) {
                 for bytes in message.into_data().chunks(INPUT_BYTES_MAX) {
                     line.write(bytes.to_vec()).await?;
                 }

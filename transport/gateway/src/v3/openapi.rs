@@ -133,7 +133,8 @@ fn operation(route: &Route) -> Value {
     };
     let words =
         route.path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let id = Vec::from_iter([route.method].into_iter().chain(words)).join("_").to_lowercase();
+    let id =
+        Vec::from_iter([route.method.as_str()].into_iter().chain(words)).join("_").to_lowercase();
     let mut operation = json!({
         "operationId": id,
         "summary": route.summary,
@@ -191,7 +192,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
         schemas[schema::schema_name(resource)] = table_schema(resource, &fields);
     }
     for route in ROUTES.iter() {
-        paths[route.path][route.method.to_lowercase()] = operation(route);
+        paths[route.path][route.method.as_str().to_lowercase()] = operation(route);
     }
     let security_schemes = json!({
         "password": { "type": "http", "scheme": "basic" },
