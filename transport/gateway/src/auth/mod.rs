@@ -3,6 +3,7 @@
 //! A login only establishes identity. Rights are looked up in the users file for each request, so
 //! a change to the file also applies to existing sessions and open streams.
 
+pub(crate) mod cookies;
 pub(crate) mod oidc;
 pub(crate) mod rights;
 mod throttle;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, COOKIE};
+use hyper::header::AUTHORIZATION;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -28,9 +29,6 @@ use crate::files::WatchedFile;
 use crate::response::{ApiError, ApiResult};
 use crate::server::rate_limit_address;
 use crate::{GatewayError, Options, sha256};
-
-/// Browsers accept a cookie with the `__Host-` prefix only over HTTPS and only for this exact host.
-pub(crate) const SESSION_COOKIE: &str = "__Host-gantry";
 
 /// How long a session lasts: one working day. A higher value leaves a forgotten browser logged in
 /// for longer.
@@ -137,12 +135,6 @@ fn parse_basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     text.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
 }
 
-pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    let lines = headers.get_all(COOKIE).into_iter().filter_map(|line| line.to_str().ok());
-    let mut pairs = lines.flat_map(|line| line.split(';'));
-    pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
-}
-
 fn wrong_login() -> ApiError {
     ApiError::unauthorized("wrong user name or password")
 }
@@ -189,7 +181,7 @@ impl Access {
             let (name, password) = parse_basic_credentials(headers).ok_or_else(wrong_login)?;
             return self.authenticate_password(&name, &password, from).await;
         }
-        let key = cookie(headers, SESSION_COOKIE).map(|token| sha256(&[token.as_bytes()]));
+        let key = cookies::SESSION.read(headers).map(|token| sha256(&[token.as_bytes()]));
         let caller =
             key.and_then(|key| self.sessions.lock().get(&key).map(|(_, caller)| caller.clone()));
         self.revalidate(&caller.unwrap_or_else(Caller::anonymous)).await
@@ -386,15 +378,15 @@ impl Access {
         }
         sessions
             .insert(key, (now + SESSION_LIFETIME, Caller { session: Some(key), ..caller.clone() }));
-        format!("{SESSION_COOKIE}={token}; Path=/; Secure; HttpOnly; SameSite=Strict")
+        cookies::SESSION.set(&token)
     }
 
     /// Ends the request's session and returns the `Set-Cookie` value that deletes the cookie.
     pub(crate) fn close_session(&self, headers: &HeaderMap) -> String {
-        if let Some(token) = cookie(headers, SESSION_COOKIE) {
+        if let Some(token) = cookies::SESSION.read(headers) {
             self.sessions.lock().remove(&sha256(&[token.as_bytes()]));
         }
-        format!("{SESSION_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0")
+        cookies::SESSION.remove()
     }
 
     /// Returns the user name of a failed login if that user exists. Any other text could be a

@@ -197,7 +197,7 @@ pub(crate) async fn show(call: Call) -> ApiResult {
     let security_schemes = json!({
         "password": { "type": "http", "scheme": "basic" },
         "token": { "type": "http", "scheme": "bearer", "description": "From the OIDC provider." },
-        "session": { "type": "apiKey", "in": "cookie", "name": crate::auth::SESSION_COOKIE },
+        "session": { "type": "apiKey", "in": "cookie", "name": crate::auth::cookies::SESSION.name },
     });
     let document = json!({
         "openapi": "3.1.0",

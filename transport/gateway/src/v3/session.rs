@@ -6,15 +6,10 @@ use serde_json::json;
 
 use crate::auth::oidc::Oidc;
 use crate::auth::rights::Level;
-use crate::auth::{Caller, cookie};
+use crate::auth::{Caller, cookies};
 use crate::call::Call;
 use crate::response;
 use crate::response::{ApiError, ApiResult, HttpResponse, ResponseExt as _};
-
-/// Holds the secret of a pending OIDC login. It is `SameSite=Lax`, because the browser must send
-/// it with the provider's redirect.
-const LOGIN_COOKIE: &str = "__Host-gantry-login";
-const LOGIN_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
 
 fn session_response(call: &Call, caller: Option<&Caller>) -> HttpResponse {
     let level =
@@ -82,7 +77,7 @@ fn redirect(location: &str) -> HttpResponse {
 
 pub(crate) async fn start_oidc_login(call: Call) -> ApiResult {
     let secret = crate::random_secret();
-    let cookie = format!("{LOGIN_COOKIE}={secret}; {LOGIN_ATTRIBUTES}; Max-Age=600");
+    let cookie = cookies::LOGIN.set(&secret);
     Ok(redirect(&require_provider(&call)?.login_url(&secret).await?)
         .with_header(SET_COOKIE, &cookie))
 }
@@ -90,7 +85,7 @@ pub(crate) async fn start_oidc_login(call: Call) -> ApiResult {
 /// Completes an OIDC login. On failure, the page gets only an error code, so that a crafted link
 /// cannot inject text into it.
 pub(crate) async fn complete_oidc_login(mut call: Call) -> ApiResult {
-    let secret = cookie(&call.headers, LOGIN_COOKIE).unwrap_or_default();
+    let secret = cookies::LOGIN.read(&call.headers).unwrap_or_default();
     let state = call.text("state").unwrap_or_default();
     let code = call.text("code").unwrap_or_default();
     let grant = require_provider(&call)?.redeem(secret, state, code);
@@ -106,5 +101,5 @@ pub(crate) async fn complete_oidc_login(mut call: Call) -> ApiResult {
             redirect(&format!("/ui/?failed={}", error.code))
         }
     };
-    Ok(response.with_header(SET_COOKIE, &format!("{LOGIN_COOKIE}=; {LOGIN_ATTRIBUTES}; Max-Age=0")))
+    Ok(response.with_header(SET_COOKIE, &cookies::LOGIN.remove()))
 }
