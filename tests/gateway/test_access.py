@@ -192,6 +192,15 @@ class Access(ClusterTestCase):
         statuses = [self.api.call("GET /version", user="mallory", password=str(number)).status for number in range(15)]
         self.assertEqual((statuses[0], statuses[-1], self.api.get("/version")), (401, 429, 2))
 
+    def test_only_a_trusted_proxy_separates_the_limits_of_its_clients(self):
+        for proxies, status, logged in [("127.0.0.1", 200, "192.0.2.1"), ("192.0.2.0/24", 429, "127.0.0.1")]:
+            gateway = Gateway(self.work, "--trusted-proxies", proxies)
+            self.addCleanup(gateway.stop)
+            log_in = lambda address, password: gateway.call("GET /version", password=password, headers={"X-Forwarded-For": address}).status
+            wait_until("guessing is limited", lambda: log_in("192.0.2.1", "wrong") == 429)
+            self.assertEqual(log_in("192.0.2.2", PASSWORD), status)
+            self.assertEqual(json.loads((gateway.directory / "refused.log").read_text().splitlines()[-1])["address"], logged)
+
     def test_many_first_requests_at_once_are_one_guess(self):
         self.add_user("script", "read")
         with ThreadPoolExecutor(30) as pool:

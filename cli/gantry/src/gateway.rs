@@ -9,7 +9,9 @@ use gantry_daemon::DaemonError;
 use gantry_daemon::logging::TraceSink;
 use gantry_framework::machine::tools::{Confd, GatewayArgs, GatewayKey, OidcArgs};
 use gantry_framework::machine::{MachineError, MachineErrorKind};
-use gantry_gateway::{GatewayError, OidcOptions, Options, TRACE_TARGET, TraceExport};
+use gantry_gateway::{
+    GatewayError, OidcOptions, Options, TRACE_TARGET, TraceExport, TrustedProxies,
+};
 use gantry_htools::propose_moves;
 use gantry_link::identity::parse_lifetime;
 use gantry_model::units::Timestamp;
@@ -123,6 +125,7 @@ fn to_options(args: GatewayArgs) -> Options {
         directory,
         listen,
         uses_tls,
+        trusted_proxies: TrustedProxies(args.trusted_proxies),
         allows_anonymous,
         oidc,
         mond,

@@ -100,7 +100,7 @@ async fn run_request(gateway: Arc<Gateway>, route: &'static Route, request: Requ
         gateway: Arc::clone(&gateway),
         route,
         caller: Caller::anonymous(),
-        client_address: peer.address,
+        client_address: gateway.options.trusted_proxies.client_address(peer.address, &head.headers),
         path: head.uri.path().to_owned(),
         parameters,
         arguments: serde_json::Map::new(),

@@ -19,6 +19,7 @@ mod files;
 mod metrics;
 mod outage;
 mod outbound;
+mod proxies;
 mod response;
 mod router;
 mod routes;
@@ -46,6 +47,7 @@ pub use self::auth::users::{ListedUser, UserChange, change_user, check_user, lis
 pub use self::compat::confd_client::query_confd;
 pub use self::compat::mond::collect_once;
 pub use self::error::GatewayError;
+pub use self::proxies::TrustedProxies;
 pub use self::tls::{check_certificate, new_certificate};
 pub use self::traces::{TARGET as TRACE_TARGET, TraceExport};
 
@@ -61,6 +63,8 @@ pub struct Options {
     pub listen: Option<SocketAddr>,
     /// False if a reverse proxy terminates TLS.
     pub uses_tls: bool,
+    /// The reverse proxies that may name the address of a client, for limits and the audit log.
+    pub trusted_proxies: TrustedProxies,
     /// Whether anonymous requests may read what Ganeti shows without a login.
     pub allows_anonymous: bool,
     /// An OIDC provider, used in addition to the passwords in the users file.

@@ -22,13 +22,13 @@ use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
 use crate::tls::Tls;
-use crate::{Gateway, GatewayError};
+use crate::{Gateway, GatewayError, TrustedProxies};
 
 /// The maximum number of connections, at about 40 KiB each. A lower value rejects event streams.
 const CONNECTIONS_MAX: usize = 16_384;
 
 /// The maximum number of unauthenticated connections per address. A lower value rejects busy
-/// scripts or users behind a proxy; with a higher value, fewer attackers can use up all
+/// scripts or users behind NAT; with a higher value, fewer attackers can use up all
 /// connections.
 const UNAUTHENTICATED_MAX: usize = 256;
 
@@ -76,6 +76,11 @@ impl Peer {
         })
     }
 
+    /// A proxy is not counted, because one of its clients could then lock out all others.
+    fn proxy(address: IpAddr) -> Self {
+        Self { address: address.to_canonical(), counted_in: Mutex::new(None) }
+    }
+
     pub(crate) fn mark_authenticated(&self) {
         let Some(unauthenticated) = self.counted_in.lock().take() else { return };
         let mut counts = unauthenticated.lock();
@@ -118,7 +123,8 @@ pub(crate) async fn start(
     let address = listener.local_addr().unwrap_or(address);
     let is_tls = tls.is_some();
     tracing::info!("serving http{}://{address}", if is_tls { "s" } else { "" });
-    Ok(serve(listener, CONNECTIONS_MAX, tls, crate::router::build(gateway)))
+    let proxies = gateway.options.trusted_proxies.clone();
+    Ok(serve(listener, CONNECTIONS_MAX, tls, proxies, crate::router::build(gateway)))
 }
 
 /// Serves HTTP on at most `connections_max` connections at a time. Each request has an
@@ -127,6 +133,7 @@ pub(crate) async fn serve(
     listener: TcpListener,
     connections_max: usize,
     tls: Option<Tls>,
+    proxies: TrustedProxies,
     router: Router,
 ) {
     let permits = Arc::new(Semaphore::new(connections_max));
@@ -140,7 +147,11 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        let admitted = Peer::admit(address.ip(), &unauthenticated);
+        let admitted = if proxies.contains(address.ip()) {
+            Some(Peer::proxy(address.ip()))
+        } else {
+            Peer::admit(address.ip(), &unauthenticated)
+        };
         let (Some(peer), Ok(permit)) = (admitted, permits.clone().try_acquire_owned()) else {
             continue;
         };

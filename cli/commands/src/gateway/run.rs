@@ -1,6 +1,6 @@
 //! `gantry gateway run`
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::ValueHint;
@@ -9,6 +9,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::machine::tools::{GatewayArgs, OidcArgs};
 use gantry_framework::parse::ParseError;
 use gantry_framework::parse::address::parse_socket_address;
+use ipnet::IpNet;
 
 use crate::installation::gateway::DirectoryArgs;
 
@@ -36,6 +37,15 @@ pub(crate) struct Args {
     /// Serve plain HTTP, for a proxy that provides TLS
     #[arg(long, env = "GANTRY_GATEWAY_NO_TLS")]
     no_tls: bool,
+    /// Addresses or subnets of the reverse proxies whose X-Forwarded-For header is trusted
+    ///
+    /// Login limits and the audit log then use the address of the client. Each of these proxies
+    /// must set or extend that header.
+    #[arg(
+        long, value_name = "SUBNET,...", value_parser = parse_proxy, value_delimiter = ',',
+        env = "GANTRY_GATEWAY_TRUSTED_PROXIES"
+    )]
+    trusted_proxies: Vec<IpNet>,
     /// Let anyone read the lists that Ganeti shows without a login
     #[arg(long, env = "GANTRY_GATEWAY_ALLOW_ANONYMOUS")]
     allow_anonymous: bool,
@@ -108,6 +118,15 @@ fn parse_listen_address(text: &str) -> Result<ListenAddress, ParseError> {
     }
 }
 
+fn parse_proxy(text: &str) -> Result<IpNet, &'static str> {
+    let text = text.trim();
+    match text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
+        Ok(subnet) if subnet.prefix_len() == 0 => Err("every client could then choose its address"),
+        Ok(subnet) => Ok(subnet),
+        Err(_) => Err("it must be an IP address, or a subnet such as 192.0.2.0/24"),
+    }
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { listen: ListenAddress(listen), mond, confd, luxi, ssconf, .. } = args;
     if listen.or(mond).or(confd).is_none() && luxi.is_none() && ssconf.is_none() {
@@ -126,6 +145,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         directory: args.directory.directory,
         listen,
         uses_tls: !args.no_tls,
+        trusted_proxies: args.trusted_proxies,
         allows_anonymous: args.allow_anonymous,
         oidc,
         mond,

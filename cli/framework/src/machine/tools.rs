@@ -20,6 +20,7 @@ pub struct GatewayArgs {
     pub directory: PathBuf,
     pub listen: Option<SocketAddr>,
     pub uses_tls: bool,
+    pub trusted_proxies: Vec<ipnet::IpNet>,
     pub allows_anonymous: bool,
     pub oidc: Option<OidcArgs>,
     pub mond: Option<SocketAddr>,

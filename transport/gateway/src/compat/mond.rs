@@ -22,7 +22,7 @@ use super::query_rows;
 use crate::cache::TtlCache;
 use crate::response::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
 use crate::tables::{equals, items, text};
-use crate::{Gateway, GatewayError, response};
+use crate::{Gateway, GatewayError, TrustedProxies, response};
 
 /// The CPU load is averaged over this period, as in Ganeti.
 const LOAD_WINDOW: Duration = Duration::from_secs(600);
@@ -309,7 +309,13 @@ pub(crate) async fn start(
     Ok(async move {
         tokio::join!(
             agent.run_background_tasks(),
-            crate::server::serve(listener, CONNECTIONS_MAX, None, router)
+            crate::server::serve(
+                listener,
+                CONNECTIONS_MAX,
+                None,
+                TrustedProxies::default(),
+                router
+            )
         );
     })
 }
