@@ -118,9 +118,11 @@ pub(crate) async fn ask_confd(
 
 fn to_options(args: GatewayArgs) -> Options {
     let GatewayArgs { directory, listen, uses_tls, allows_anonymous, mond, confd, .. } = args;
-    let oidc = args.oidc.map(|OidcArgs { issuer, client_id, public_url, scopes, user_claim }| {
-        OidcOptions { issuer, client_id, public_url, scopes, user_claim }
-    });
+    let oidc = args.oidc.map(
+        |OidcArgs { issuer, client_id, public_url, scopes, user_claim, groups_claim }| {
+            OidcOptions { issuer, client_id, public_url, scopes, user_claim, groups_claim }
+        },
+    );
     Options {
         directory,
         listen,

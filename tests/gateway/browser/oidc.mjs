@@ -6,7 +6,12 @@ import { issuer, open, url } from "./browser.mjs";
 
 function provider(issuer) {
   const redirect_uris = [`${url}/3/oidc/callback`];
-  const client = (client_id) => ({ client_id, client_secret: "client-secret", redirect_uris });
+  const client = (client_id) => ({
+    client_id,
+    client_secret: "client-secret",
+    redirect_uris,
+    grant_types: ["authorization_code", "refresh_token"],
+  });
   const claims = (sub) => ({
     sub,
     email: `${sub.replace("unverified-", "")}@example.org`,
@@ -17,6 +22,7 @@ function provider(issuer) {
     clients: ["gantry", "other"].map(client),
     claims: { email: ["email", "email_verified"], groups: ["groups"] },
     clockTolerance: 0,
+    issueRefreshToken: (_context, _client, code) => code.accountId === "bob",
     ttl: { Interaction: 600, Session: 600, Grant: 600, AccessToken: 600, IdToken: 600 },
     features: { introspection: { enabled: true, allowedPolicy: () => true } },
     findAccount: (_, accountId) => ({ accountId, claims: () => claims(accountId) }),
@@ -29,6 +35,13 @@ own.use(async (context, next) => {
   await next();
   if (typeof context.body === "string")
     context.body = context.body.replace(/@import url\(.*?\);/g, "");
+});
+// Like some providers, it has wrong types in fields that the gateway does not need, and bare errors.
+own.use(async (context, next) => {
+  await next();
+  if (!["/token", "/token/introspection", "/me"].includes(context.path)) return;
+  if (context.status !== 200) context.body = "";
+  else Object.assign(context.body, { expires_in: "600", scope: ["openid"], address: "here" });
 });
 const server = own.listen(+new URL(issuer).port, "127.0.0.1");
 after(() => (server.close(), server.closeAllConnections()));
@@ -62,6 +75,18 @@ test("a browser logs in, and is logged out when the provider revokes its token",
   await page.getByText("Log out oidc:ann@example.org").waitFor();
   await (await issued).destroy();
   await page.getByText("Log in to Gantry").waitFor({ timeout: 40_000 });
+});
+
+test("a browser stays logged in with a refresh token", { timeout: 90_000 }, async (t) => {
+  const nextToken = () => new Promise((resolve) => own.once("access_token.saved", resolve));
+  const first = nextToken();
+  const page = await open(t);
+  await logIn(page, "bob");
+  await page.getByText("Log out oidc:bob@example.org").waitFor();
+  const second = nextToken();
+  await (await first).destroy();
+  await second;
+  assert.equal(await page.evaluate(async () => (await fetch("/3/nodes")).status), 200);
 });
 
 test("a user without rights is told so", async (t) => {

@@ -105,6 +105,12 @@ pub(crate) struct Args {
         default_value = "email"
     )]
     oidc_user_claim: String,
+    /// Claim that lists the user's groups
+    #[arg(
+        help_heading = OIDC, long, value_name = "CLAIM", env = "GANTRY_GATEWAY_OIDC_GROUPS_CLAIM",
+        default_value = "groups"
+    )]
+    oidc_groups_claim: String,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -140,6 +146,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         public_url,
         scopes: args.oidc_scopes,
         user_claim: args.oidc_user_claim,
+        groups_claim: args.oidc_groups_claim,
     });
     let args = GatewayArgs {
         directory: args.directory.directory,

@@ -39,6 +39,7 @@ pub struct OidcArgs {
     pub public_url: String,
     pub scopes: String,
     pub user_claim: String,
+    pub groups_claim: String,
 }
 
 /// A line in the users file of a gateway, without its password.

@@ -1,33 +1,33 @@
 //! Login through OpenID Connect: the code flow with PKCE for browsers, and bearer tokens.
 //!
 //! The gateway asks the provider whether a token is valid, so a revocation takes effect within
-//! [`CONFIRMATION_TTL`]. Signatures are not checked: ID tokens are accepted only from the
-//! provider's token endpoint over TLS, which OpenID Connect Core 3.1.3.7 allows as an alternative.
+//! [`CONFIRMATION_TTL`].
+
+mod provider;
 
 use std::path::Path;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use gantry_http::reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
-use gantry_http::reqwest::{Client, RequestBuilder};
-use gantry_http::{RequestError, read_body};
 use gantry_wire::ErrorChain;
+use openidconnect::core::{CoreAuthenticationFlow, CoreIdToken, CoreIdTokenVerifier};
+use openidconnect::{
+    AccessToken, AuthorizationCode, ClientId, ClientSecret, CsrfToken, IssuerUrl, Nonce,
+    OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken,
+    Scope, SubjectIdentifier, TokenIntrospectionResponse as _, TokenResponse as _,
+};
 use serde_json::Value;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
+use self::provider::{
+    Client, Metadata, Transport, TransportError, provider_failure, unless_rejected,
+};
 use crate::GatewayError;
 use crate::response::{ApiError, ApiResult};
 
 /// How long a confirmation by the provider is cached. A lower value causes more requests; a higher
 /// value delays revocations.
 const CONFIRMATION_TTL: Duration = Duration::from_secs(10);
-
-/// Size limit for the provider's responses. A user with a thousand groups needs 50 KiB.
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
-
-const FORM: &str = "application/x-www-form-urlencoded";
 
 /// The gateway's registration at an OIDC provider. The client secret is in the file `oidc-secret`.
 #[derive(Clone, Debug)]
@@ -40,52 +40,34 @@ pub struct OidcOptions {
     pub public_url: String,
     /// The scopes to request, separated by spaces.
     pub scopes: String,
-    /// The claim that holds the name for the users file. Groups come from the `groups` claim.
+    /// The claim that holds the name for the users file.
     pub user_claim: String,
+    /// The claim that lists the user's groups.
+    pub groups_claim: String,
 }
 
 pub(crate) struct Oidc {
     options: OidcOptions,
-    /// The `Authorization` header that authenticates the gateway to the provider.
-    authorization: String,
-    client: Client,
-    discovery_document: OnceCell<Value>,
+    issuer: IssuerUrl,
+    redirect_url: RedirectUrl,
+    secret: ClientSecret,
+    transport: Transport,
+    metadata: OnceCell<Metadata>,
 }
 
 /// The identity and tokens that the provider has issued for one login.
 pub(crate) struct Grant {
     pub(super) user: String,
-    subject: String,
+    subject: SubjectIdentifier,
     state: Mutex<Tokens>,
 }
 
 struct Tokens {
-    access: String,
-    refresh: Option<String>,
+    access: AccessToken,
+    refresh: Option<RefreshToken>,
     confirmed_until: Instant,
     /// The user name followed by each `@group`. Empty once the provider has rejected the token.
     names: Vec<String>,
-}
-
-/// Why the provider has neither accepted nor rejected a request.
-#[derive(Debug, thiserror::Error)]
-enum ProviderError {
-    #[error(transparent)]
-    Request(#[from] RequestError),
-    #[error("the response is not JSON")]
-    Json(#[from] serde_json::Error),
-}
-
-/// Returns the provider's answer, or `None` if it rejects the request.
-async fn send_request(request: RequestBuilder) -> Result<Option<Value>, ProviderError> {
-    let response = request.send().await.map_err(RequestError::from)?;
-    let status = response.status();
-    let body = read_body(response, RESPONSE_BYTES_MAX).await?;
-    match status.as_u16() {
-        200 => Ok(Some(serde_json::from_slice(&body)?)),
-        400 | 401 | 403 => Ok(None),
-        _ => Err(RequestError::Status(status).into()),
-    }
 }
 
 /// Whether the URL uses HTTPS or is local. Otherwise an attacker could impersonate the server.
@@ -95,47 +77,34 @@ pub(crate) fn is_secure(url: &str) -> bool {
     url.scheme_str() == Some("https") || (url.scheme_str() == Some("http") && is_local)
 }
 
-fn encode_form(pairs: &[(&str, &str)]) -> String {
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
-}
-
 fn invalid_token(reason: &str) -> ApiError {
     ApiError::unauthorized(format!("the token is not accepted: {reason}"))
 }
 
-fn audience_contains(audience: &Value, client: &str) -> bool {
-    audience == client
-        || audience.as_array().is_some_and(|entries| entries.iter().any(|entry| entry == client))
-}
-
 /// Returns the subject of an ID token after checking that it was issued for this login.
 fn validate_id_token(
-    token: &str,
-    options: &OidcOptions,
-    nonce: &str,
-    now_s: u64,
-) -> ApiResult<String> {
-    let payload = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
-    let claims: Value =
-        payload.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-    let client = options.client_id.as_str();
-    let checks = [
-        (claims["iss"] == options.issuer, "it is from another issuer"),
-        (audience_contains(&claims["aud"], client), "it is for another client"),
-        (claims["azp"].is_null() || claims["azp"] == client, "it is for another client"),
-        (claims["exp"].as_f64().is_some_and(|expiry| expiry > now_s as f64), "it has expired"),
-        (claims["nonce"] == nonce, "it is for another login"),
-    ];
-    for (is_valid, reason) in checks {
-        if !is_valid {
-            return Err(invalid_token(reason));
-        }
+    token: &CoreIdToken,
+    verifier: CoreIdTokenVerifier<'_>,
+    client_id: &str,
+    nonce: &Nonce,
+) -> ApiResult<SubjectIdentifier> {
+    // Some providers add audiences of their own. `azp` then says whom the token is for.
+    let verifier = verifier.set_other_audience_verifier_fn(|_| true);
+    let claims = token
+        .claims(&verifier, nonce)
+        .map_err(|error| invalid_token(&ErrorChain(&error).to_string()))?;
+    if claims.authorized_party().is_some_and(|party| party.as_str() != client_id) {
+        return Err(invalid_token("it is for another client"));
     }
-    claims["sub"].as_str().map(str::to_owned).ok_or_else(|| invalid_token("it names no user"))
+    Ok(claims.subject().clone())
 }
 
 /// Returns the user name followed by each `@group`.
-fn names_from_claims(claims: &Value, user_claim: &str) -> ApiResult<Vec<String>> {
+fn names_from_claims(
+    claims: &Value,
+    user_claim: &str,
+    groups_claim: &str,
+) -> ApiResult<Vec<String>> {
     if user_claim == "email" && claims["email_verified"] != true {
         return Err(invalid_token("the provider has not verified the e-mail address"));
     }
@@ -144,7 +113,7 @@ fn names_from_claims(claims: &Value, user_claim: &str) -> ApiResult<Vec<String>>
         claims[user_claim].as_str().filter(|name| !name.is_empty() && !name.starts_with('@'));
     let user =
         user.ok_or_else(|| invalid_token(&format!("it has no usable claim {user_claim:?}")))?;
-    let groups = claims["groups"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let groups = claims[groups_claim].as_array().into_iter().flatten().filter_map(Value::as_str);
     Ok(std::iter::once(user.to_owned()).chain(groups.map(|group| format!("@{group}"))).collect())
 }
 
@@ -157,82 +126,61 @@ impl Oidc {
         }
         let path = directory.join("oidc-secret");
         let secret = std::fs::read_to_string(&path).map_err(GatewayError::file(&path))?;
-        let [id, secret] = [&options.client_id, secret.trim()]
-            .map(|text| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>());
-        let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
+        let invalid =
+            |url: &str, error| GatewayError::Input(format!("{url:?} is not a URL: {error}"));
+        let callback = format!("{}/3/oidc/callback", options.public_url.trim_end_matches('/'));
         Ok(Self {
+            issuer: IssuerUrl::new(options.issuer.clone())
+                .map_err(|error| invalid(&options.issuer, error))?,
+            redirect_url: RedirectUrl::new(callback)
+                .map_err(|error| invalid(&options.public_url, error))?,
+            secret: ClientSecret::new(secret.trim().to_owned()),
+            transport: Transport(
+                crate::outbound::build_client().map_err(GatewayError::HttpClient)?,
+            ),
+            metadata: OnceCell::new(),
             options,
-            authorization,
-            client: crate::outbound::build_client().map_err(GatewayError::HttpClient)?,
-            discovery_document: OnceCell::new(),
         })
     }
 
-    /// Sends a GET, or a POST if there is a form. Returns `None` if the provider rejects it.
-    async fn request(
-        &self,
-        url: &str,
-        authorization: &str,
-        form: Option<String>,
-    ) -> ApiResult<Option<Value>> {
-        let mut request = match form {
-            Some(form) => self.client.post(url).header(CONTENT_TYPE, FORM).body(form),
-            None => self.client.get(url),
-        };
-        if !authorization.is_empty() {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        send_request(request).await.map_err(|error| {
-            tracing::warn!(url, error = %ErrorChain(&error), "the OIDC provider does not answer");
-            ApiError::unavailable("the OIDC provider does not answer")
-        })
+    async fn discover(&self) -> ApiResult<Metadata> {
+        Metadata::discover_async(self.issuer.clone(), &self.transport)
+            .await
+            .map_err(provider_failure)
     }
 
-    async fn discover_endpoint(&self, name: &str) -> ApiResult<&str> {
-        let issuer = &self.options.issuer;
-        let discover = || async {
-            let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-            let document = self
-                .request(&url, "", None)
-                .await?
-                .filter(|document| document["issuer"] == *issuer);
-            document.ok_or_else(|| ApiError::unavailable("the OIDC provider has another issuer"))
-        };
-        let url = self.discovery_document.get_or_try_init(discover).await?[name].as_str();
-        let missing =
-            || ApiError::unavailable(format!("the OIDC provider has no {name} with https"));
-        url.filter(|url| is_secure(url)).ok_or_else(missing)
+    async fn cached_metadata(&self) -> ApiResult<&Metadata> {
+        self.metadata.get_or_try_init(|| self.discover()).await
     }
 
-    async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> ApiResult<Option<Value>> {
-        self.request(
-            self.discover_endpoint(endpoint).await?,
-            &self.authorization,
-            Some(encode_form(form)),
-        )
-        .await
+    fn client_for(&self, metadata: Metadata) -> Client {
+        let id = ClientId::new(self.options.client_id.clone());
+        Client::from_provider_metadata(metadata, id, Some(self.secret.clone()))
+            .set_redirect_uri(self.redirect_url.clone())
     }
 
-    fn redirect_uri(&self) -> String {
-        format!("{}/3/oidc/callback", self.options.public_url.trim_end_matches('/'))
+    async fn client(&self) -> ApiResult<Client> {
+        Ok(self.client_for(self.cached_metadata().await?.clone()))
     }
 
     /// Returns the provider's login URL. `state`, `nonce` and the PKCE verifier derive from
     /// `secret`, which only the browser holds, so the gateway stores nothing for unfinished logins.
     pub(crate) async fn login_url(&self, secret: &str) -> ApiResult<String> {
-        let challenge = ring::digest::digest(&ring::digest::SHA256, secret.as_bytes());
-        let query = encode_form(&[
-            ("response_type", "code"),
-            ("client_id", &self.options.client_id),
-            ("redirect_uri", &self.redirect_uri()),
-            ("scope", &self.options.scopes),
-            ("state", &derive_token(secret, "state")),
-            ("nonce", &derive_token(secret, "nonce")),
-            ("code_challenge", &URL_SAFE_NO_PAD.encode(challenge)),
-            ("code_challenge_method", "S256"),
-        ]);
-        let url = self.discover_endpoint("authorization_endpoint").await?;
-        Ok(format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' }))
+        let client = self.client().await?;
+        if !is_secure(client.auth_uri()) {
+            return Err(provider_failure(TransportError::Insecure(client.auth_uri().to_string())));
+        }
+        let state = CsrfToken::new(derive_token(secret, "state"));
+        let nonce = Nonce::new(derive_token(secret, "nonce"));
+        let verifier = PkceCodeVerifier::new(secret.to_owned());
+        // The library adds this scope itself.
+        let scopes = self.options.scopes.split_whitespace().filter(|scope| *scope != "openid");
+        let (url, ..) = client
+            .authorize_url(CoreAuthenticationFlow::AuthorizationCode, || state, || nonce)
+            .add_scopes(scopes.map(|scope| Scope::new(scope.to_owned())))
+            .set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&verifier))
+            .url();
+        Ok(url.into())
     }
 
     /// Exchanges the browser's authorization code for tokens.
@@ -240,42 +188,51 @@ impl Oidc {
         if secret.is_empty() || state != derive_token(secret, "state") {
             return Err(ApiError::unauthorized("this browser has not started that login"));
         }
-        let form = [
-            ("grant_type", "authorization_code"),
-            ("code", code),
-            ("redirect_uri", &self.redirect_uri()),
-            ("code_verifier", secret),
-        ];
-        let tokens = self.post("token_endpoint", &form).await?;
+        let client = self.client().await?;
+        let request = client
+            .exchange_code(AuthorizationCode::new(code.to_owned()))
+            .map_err(provider_failure)?
+            .set_pkce_verifier(PkceCodeVerifier::new(secret.to_owned()));
+        let tokens = unless_rejected(request.request_async(&self.transport).await)?;
         let tokens = tokens.ok_or_else(|| invalid_token("the provider has refused the code"))?;
-        let text = |name| tokens[name].as_str().map(str::to_owned);
-        let nonce = derive_token(secret, "nonce");
-        let now_s = crate::now().seconds();
-        let subject =
-            validate_id_token(&text("id_token").unwrap_or_default(), &self.options, &nonce, now_s)?;
-        self.build_grant(subject, text("access_token").unwrap_or_default(), text("refresh_token"))
+        let id_token = tokens.id_token().ok_or_else(|| invalid_token("it has no ID token"))?;
+        // The provider may have rotated its keys, and logins are rare enough to fetch them anew.
+        let client = self.client_for(self.discover().await?);
+        let nonce = Nonce::new(derive_token(secret, "nonce"));
+        let subject = validate_id_token(
+            id_token,
+            client.id_token_verifier(),
+            &self.options.client_id,
+            &nonce,
+        )?;
+        self.build_grant(subject, tokens.access_token().clone(), tokens.refresh_token().cloned())
             .await
     }
 
     /// Accepts a bearer token whose client or audience is the gateway.
     pub(super) async fn accept(&self, token: &str) -> ApiResult<Grant> {
-        let info = self.post("introspection_endpoint", &[("token", token)]).await?;
-        let info = info.filter(|info| info["active"] == true);
-        let info =
-            info.ok_or_else(|| invalid_token("it has expired, was revoked, or is unknown"))?;
-        let client = self.options.client_id.as_str();
-        if info["client_id"] != client && !audience_contains(&info["aud"], client) {
+        let Some(url) = &self.cached_metadata().await?.additional_metadata().introspection_endpoint
+        else {
+            return Err(ApiError::unavailable("the OIDC provider has no introspection_endpoint"));
+        };
+        let client = self.client().await?.set_introspection_url(url.clone());
+        let token = AccessToken::new(token.to_owned());
+        let info = unless_rejected(client.introspect(&token).request_async(&self.transport).await)?
+            .filter(|info| info.active())
+            .ok_or_else(|| invalid_token("it has expired, was revoked, or is unknown"))?;
+        let is_audience = info.aud().is_some_and(|all| all.contains(&self.options.client_id));
+        if info.client_id() != Some(client.client_id()) && !is_audience {
             return Err(invalid_token("it is for another client"));
         }
-        let subject = info["sub"].as_str().ok_or_else(|| invalid_token("it names no user"))?;
-        self.build_grant(subject.to_owned(), token.to_owned(), None).await
+        let subject = info.sub().ok_or_else(|| invalid_token("it names no user"))?;
+        self.build_grant(SubjectIdentifier::new(subject.to_owned()), token, None).await
     }
 
     async fn build_grant(
         &self,
-        subject: String,
-        access: String,
-        refresh: Option<String>,
+        subject: SubjectIdentifier,
+        access: AccessToken,
+        refresh: Option<RefreshToken>,
     ) -> ApiResult<Grant> {
         let names = self.fetch_names(&access, &subject).await?;
         let user = names
@@ -291,17 +248,36 @@ impl Oidc {
     }
 
     /// Fetches the user name and groups. Returns an empty list if the provider rejects the token.
-    async fn fetch_names(&self, token: &str, subject: &str) -> ApiResult<Vec<String>> {
-        let url = self.discover_endpoint("userinfo_endpoint").await?;
-        let authorization = format!("Bearer {token}");
-        match self
-            .request(url, &authorization, None)
-            .await?
-            .filter(|claims| claims["sub"] == subject)
-        {
-            Some(claims) => names_from_claims(&claims, &self.options.user_claim),
+    async fn fetch_names(
+        &self,
+        token: &AccessToken,
+        subject: &SubjectIdentifier,
+    ) -> ApiResult<Vec<String>> {
+        let Some(url) = self.cached_metadata().await?.userinfo_endpoint() else {
+            return Err(ApiError::unavailable("the OIDC provider has no userinfo_endpoint"));
+        };
+        let claims = self.transport.fetch_claims(url, token).await.map_err(provider_failure)?;
+        match claims.filter(|claims| claims["sub"] == subject.as_str()) {
+            Some(claims) => {
+                names_from_claims(&claims, &self.options.user_claim, &self.options.groups_claim)
+            }
             None => Ok(Vec::new()),
         }
+    }
+
+    /// Replaces the access token. Returns whether the provider has issued a new one.
+    async fn refresh(&self, tokens: &mut Tokens) -> ApiResult<bool> {
+        let Some(refresh) = &tokens.refresh else { return Ok(false) };
+        let client = self.client().await?;
+        let request = client.exchange_refresh_token(refresh).map_err(provider_failure)?;
+        let Some(issued) = unless_rejected(request.request_async(&self.transport).await)? else {
+            return Ok(false);
+        };
+        tokens.access = issued.access_token().clone();
+        if let Some(rotated) = issued.refresh_token() {
+            tokens.refresh = Some(rotated.clone());
+        }
+        Ok(true)
     }
 
     /// Returns the user name and each `@group`, and asks the provider again if they are stale.
@@ -309,15 +285,8 @@ impl Oidc {
         let mut tokens = grant.state.lock().await;
         if Instant::now() >= tokens.confirmed_until && !tokens.names.is_empty() {
             let mut names = self.fetch_names(&tokens.access, &grant.subject).await?;
-            if let Some(refresh) = tokens.refresh.as_deref().filter(|_| names.is_empty()) {
-                let form = [("grant_type", "refresh_token"), ("refresh_token", refresh)];
-                let refreshed = self.post("token_endpoint", &form).await?.unwrap_or_default();
-                if let Some(access) = refreshed["access_token"].as_str() {
-                    let refresh = refreshed["refresh_token"].as_str().unwrap_or(refresh).to_owned();
-                    tokens.access = access.to_owned();
-                    tokens.refresh = Some(refresh);
-                    names = self.fetch_names(access, &grant.subject).await?;
-                }
+            if names.is_empty() && self.refresh(&mut tokens).await? {
+                names = self.fetch_names(&tokens.access, &grant.subject).await?;
             }
             tokens.names = names;
             tokens.confirmed_until = Instant::now() + CONFIRMATION_TTL;
@@ -336,45 +305,63 @@ fn derive_token(secret: &str, purpose: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+    use openidconnect::core::{CoreJsonWebKeySet, CoreJwsSigningAlgorithm};
+    use ring::hmac;
     use serde_json::json;
 
     use super::*;
 
+    const SECRET: &str = "a client secret that is long enough for HS256";
+
+    /// Whether a token that is signed with `key` is accepted after one claim was changed.
+    fn is_accepted(key: &str, claim: &str, value: Value) -> bool {
+        let mut claims = json!({
+            "iss": "https://id", "aud": "us", "sub": "ann", "nonce": "n", "iat": 1, "exp": u32::MAX,
+        });
+        claims[claim] = value;
+        let parts = [json!({ "alg": "HS256" }), claims];
+        let signed = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature =
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), signed.as_bytes());
+        let token =
+            format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)).parse().expect("a JWT");
+        let verifier = CoreIdTokenVerifier::new_confidential_client(
+            ClientId::new("us".into()),
+            ClientSecret::new(SECRET.into()),
+            IssuerUrl::new("https://id".into()).expect("a URL"),
+            CoreJsonWebKeySet::default(),
+        )
+        .set_allowed_algs([CoreJwsSigningAlgorithm::HmacSha256]);
+        validate_id_token(&token, verifier, "us", &Nonce::new("n".into())).is_ok()
+    }
+
     #[test]
     fn id_token_is_valid_only_for_its_own_login() {
-        let options = OidcOptions {
-            issuer: "https://id".to_owned(),
-            client_id: "us".to_owned(),
-            public_url: String::new(),
-            scopes: String::new(),
-            user_claim: String::new(),
-        };
-        let subject_with = |key: &str, value: Value| {
-            let mut claims =
-                json!({ "iss": "https://id", "aud": "us", "exp": 101, "nonce": "n", "sub": "ann" });
-            claims[key] = value;
-            let token = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims.to_string()));
-            validate_id_token(&token, &options, "n", 100).ok()
-        };
-        assert_eq!(subject_with("aud", json!(["them", "us"])).as_deref(), Some("ann"));
-        for (key, value) in [
-            ("iss", json!("https://id/")),
-            ("aud", json!("them")),
-            ("azp", json!("them")),
-            ("exp", json!(100)),
-            ("exp", json!("101")),
-            ("nonce", Value::Null),
-        ] {
-            assert_eq!(subject_with(key, value), None, "{key}");
+        assert!(is_accepted(SECRET, "aud", json!(["other", "us"])));
+        for claim in ["iss", "aud", "azp", "nonce"] {
+            assert!(!is_accepted(SECRET, claim, json!("https://other")), "{claim}");
         }
+        assert!(!is_accepted(SECRET, "exp", json!(2)));
+    }
+
+    #[test]
+    fn id_token_needs_the_signature_of_the_provider() {
+        assert!(!is_accepted("another key", "sub", json!("ann")));
     }
 
     #[test]
     fn rejects_group_like_name_and_unverified_email() {
-        assert!(names_from_claims(&json!({ "sub": "@admins" }), "sub").is_err());
-        assert!(names_from_claims(&json!({ "email": "boss@example.org" }), "email").is_err());
-        let claims = json!({ "sub": "ann", "groups": ["ops"] });
-        assert_eq!(names_from_claims(&claims, "sub"), Ok(vec!["ann".into(), "@ops".into()]));
+        assert!(names_from_claims(&json!({ "sub": "@admins" }), "sub", "roles").is_err());
+        assert!(
+            names_from_claims(&json!({ "email": "boss@example.org" }), "email", "roles").is_err()
+        );
+        let claims = json!({ "sub": "ann", "roles": ["ops"], "groups": ["admins"] });
+        assert_eq!(
+            names_from_claims(&claims, "sub", "roles"),
+            Ok(vec!["ann".into(), "@ops".into()])
+        );
     }
 
     #[test]
