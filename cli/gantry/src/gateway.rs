@@ -10,7 +10,7 @@ use gantry_daemon::logging::TraceSink;
 use gantry_framework::machine::tools::{Confd, GatewayArgs, GatewayKey, OidcArgs};
 use gantry_framework::machine::{MachineError, MachineErrorKind};
 use gantry_gateway::{
-    GatewayError, OidcOptions, Options, TRACE_TARGET, TraceExport, TrustedProxies,
+    FlushGuard, GatewayError, OidcOptions, Options, TRACE_TARGET, TraceExport, TrustedProxies,
 };
 use gantry_htools::propose_moves;
 use gantry_link::identity::parse_lifetime;
@@ -22,9 +22,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::machine::machine_error;
 
 /// Exports traces under the name `service`, if the environment names a collector.
-pub(crate) fn trace_sink(service: &str) -> Result<Option<TraceSink>, MachineError> {
+pub(crate) fn trace_sink(service: &str) -> Result<Option<(TraceSink, FlushGuard)>, MachineError> {
     let export = TraceExport::from_environment(service).map_err(to_machine_error)?;
-    Ok(export.map(|export| TraceSink { layer: Box::new(export), target: TRACE_TARGET }))
+    Ok(export.map(|export| {
+        let guard = export.flush_guard();
+        (TraceSink { layer: Box::new(export), target: TRACE_TARGET }, guard)
+    }))
 }
 
 /// Maximum number of gateway threads. More would only take CPU time from the guests.
@@ -139,7 +142,8 @@ fn to_options(args: GatewayArgs) -> Options {
 }
 
 pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), MachineError> {
-    gantry_daemon::logging::init(false, None, args.debug, trace_sink("gantry-gateway")?);
+    let (traces, _flush) = trace_sink("gantry-gateway")?.unzip();
+    gantry_daemon::logging::init(false, None, args.debug, traces);
     if gantry_host::accounts::own_uid() == 0 {
         tracing::warn!("the gateway runs as root; a member of gantry-admin is enough");
     }

@@ -52,12 +52,8 @@ impl Machine for LocalMachine {
         Box::pin(async move {
             // Guests must not inherit file descriptors that the parent process has leaked.
             close_fds::set_fds_cloexec_threadsafe(3, &[]);
-            gantry_daemon::logging::init(
-                args.log_json,
-                args.log_level,
-                args.debug,
-                crate::gateway::trace_sink("gantry")?,
-            );
+            let (traces, _flush) = crate::gateway::trace_sink("gantry")?.unzip();
+            gantry_daemon::logging::init(args.log_json, args.log_level, args.debug, traces);
             run(args).await.map_err(machine_error("run the daemon"))
         })
     }

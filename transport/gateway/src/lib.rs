@@ -49,7 +49,7 @@ pub use self::compat::mond::collect_once;
 pub use self::error::GatewayError;
 pub use self::proxies::TrustedProxies;
 pub use self::tls::{check_certificate, new_certificate};
-pub use self::traces::{TARGET as TRACE_TARGET, TraceExport};
+pub use self::traces::{FlushGuard, TARGET as TRACE_TARGET, TraceExport};
 
 /// Proposes instance moves that balance the named node group.
 pub type Balancer = fn(Client, String) -> BoxFuture<'static, Result<Value, Fault>>;

@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use gantry_http::reqwest::Client;
+use gantry_http::reqwest::{Client, ClientBuilder};
 use gantry_http::{RequestError, Trust, client_builder};
 
 /// A lower value fails logins with a slow provider. A higher value keeps users waiting when the
 /// provider is down.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Builds a client that trusts the CAs in `SSL_CERT_FILE`, or else the system's CAs. It does not
+/// Prepares a client that trusts the CAs in `SSL_CERT_FILE`, or else the system's CAs. It does not
 /// follow redirects, which could leak a secret to another server.
+pub(crate) fn builder() -> Result<ClientBuilder, RequestError> {
+    Ok(client_builder(&Trust::System)?.timeout(REQUEST_TIMEOUT))
+}
+
 pub(crate) fn build_client() -> Result<Client, RequestError> {
-    Ok(client_builder(&Trust::System)?.timeout(REQUEST_TIMEOUT).build()?)
+    Ok(builder()?.build()?)
 }
