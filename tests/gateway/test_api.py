@@ -61,7 +61,8 @@ class Api(ClusterTestCase):
         for request, body, word in [
             ("GET /3/instances?fields=nmae", None, "nmae"), ("GET /3/instances?limit=0", None, "limit"),
             ("GET /3/instances?limt=5", None, "limt"), ("POST /3/instances/web1/stop", {"timeout": "x"}, "timeout"),
-            ("POST /3/instances/web1/stop", {"tiemout": 1}, "tiemout"),
+            ("POST /3/instances/web1/stop", {"tiemout": 1}, "tiemout"), ("POST /3/jobs", {"ops": [{}, 5]}, "ops[1]"),
+            ("POST /3/session", {"user": "admin"}, "password"),
         ]:
             answer = self.api.call(request, body)
             self.assertEqual((answer.status, word in answer.json["detail"]), (400, True), answer.text)

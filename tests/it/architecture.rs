@@ -15,6 +15,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("gantry-runtime", &["gantry-link", "gantry-wire"]),
     ("gantry-host", &[]),
     ("gantry-http", &[]),
+    // The API must not change with an internal type.
+    ("gantry-api", &[]),
     ("gantry-replay", &["gantry-host"]),
     // These two drive the program from outside.
     ("gantry-lab", &[]),
@@ -57,7 +59,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("gantry-client", &["gantry-model", "gantry-link", "gantry-wire"]),
-    ("gantry-gateway", &["gantry-model", "gantry-client", "gantry-http", "gantry-wire"]),
+    (
+        "gantry-gateway",
+        &["gantry-api", "gantry-model", "gantry-client", "gantry-http", "gantry-wire"],
+    ),
     ("gantry-ovf", &["gantry-model", "gantry-host", "gantry-storage"]),
     // A program that embeds a node must not compile the commands or the gateway.
     (
@@ -114,6 +119,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "gantry-htools",
         &[
+            "gantry-api",
             "gantry-model",
             "gantry-client",
             "gantry-framework",

@@ -1,5 +1,6 @@
 //! Caches for expensive responses. A cached table is never older than the request for it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ pub(crate) struct Caches {
     /// The response to `/2/instances?bulk=1`.
     pub(crate) instances: StampCache<Bytes>,
     /// The number of instances with each status.
-    pub(crate) counts: StampCache<Value>,
+    pub(crate) counts: StampCache<BTreeMap<String, u64>>,
     pub(crate) usage: TtlCache<Arc<Vec<crate::v3::usage::NodeWithUsage>>>,
     pub(crate) operating_systems: TtlCache<Value>,
     pub(crate) configuration: StampCache<Arc<crate::compat::Configuration>>,

@@ -39,7 +39,6 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
 use gantry_model::errors::Fault;
-use serde_json::Value;
 use tokio::task::JoinSet;
 
 pub use self::auth::oidc::OidcOptions;
@@ -52,7 +51,7 @@ pub use self::tls::{check_certificate, new_certificate};
 pub use self::traces::{FlushGuard, TARGET as TRACE_TARGET, TraceExport};
 
 /// Proposes instance moves that balance the named node group.
-pub type Balancer = fn(Client, String) -> BoxFuture<'static, Result<Value, Fault>>;
+pub type Balancer = fn(Client, String) -> BoxFuture<'static, Result<gantry_api::Balance, Fault>>;
 
 /// The services that a gateway runs and their addresses.
 #[derive(Clone, Debug)]

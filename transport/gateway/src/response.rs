@@ -11,7 +11,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_wire::ErrorChain;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::routes::is_version_3;
 
@@ -34,6 +34,10 @@ pub(crate) fn events(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Http
     // nginx would otherwise buffer the events.
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     Response::new(body).with_header(CONTENT_TYPE, "text/event-stream").with_header(unbuffered, "no")
+}
+
+pub(crate) fn to_json_line(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).expect("the keys of the API's maps are strings") + "\n"
 }
 
 /// A JSON response in the format of API version 2.
@@ -182,11 +186,13 @@ impl ApiError {
 
     /// The error as problem details (RFC 9457).
     pub(crate) fn to_v3_response(&self) -> HttpResponse {
-        let Self { status, code, text } = self;
-        let number = status.as_u16();
-        let title = self.title();
-        let body = json!({ "status": number, "title": title, "code": code, "detail": text });
-        bytes("application/problem+json", format!("{body}\n")).with_status(*status)
+        let problem = gantry_api::Problem {
+            status: self.status.as_u16(),
+            title: self.title().to_owned(),
+            code: self.code.to_owned(),
+            detail: self.text.clone(),
+        };
+        bytes("application/problem+json", to_json_line(&problem)).with_status(self.status)
     }
 }
 
@@ -234,6 +240,8 @@ impl From<ClientError> for ApiError {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     // covers: X1

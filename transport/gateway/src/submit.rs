@@ -17,6 +17,8 @@ use crate::call::Call;
 use crate::response;
 use crate::response::{ApiError, ApiResult, ResponseExt as _};
 use crate::routes::{Fields, JobTemplate};
+use crate::v3::content::{Answer as _, Json};
+use crate::v3::views;
 
 /// The fields that a user without write access may set. Hypervisor parameters would give that user
 /// control of the node, and `force` could lose data.
@@ -216,7 +218,7 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult {
                 op.nodes.clear();
             }
         }
-        return Ok(crate::v3::json(call, &crate::v3::jobs::plan_json(plan)));
+        return Ok(Json::new(call, &views::plan(plan)).into_http());
     }
     let details = ops.iter().map(OpRequest::input_fields).collect();
     let submission = async { Ok(json!(submit_one(&call.client, ops).await?)) };
@@ -224,7 +226,8 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult {
     if !call.route.is_version_3() {
         return Ok(response::python_json_response(&job));
     }
-    let response = response::bytes(response::JSON, format!("{}\n", json!({ "job": job })));
+    let job = serde_json::from_value(job).map_err(ApiError::internal)?;
+    let response = Json::new(call, &gantry_api::Submitted { job }).into_http();
     Ok(response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}")))
 }
 

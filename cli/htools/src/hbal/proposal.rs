@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_api as api;
 use gantry_client::Client;
 use gantry_framework::error::text::failure_lines;
 use gantry_framework::error::{CommandError, Failure};
@@ -13,7 +14,6 @@ use gantry_placement::cluster::{Cluster, Layout, N1Rules, Placement, PrepareOpti
 use gantry_placement::description::Description;
 use gantry_placement::plan::{Cost, PlanOptions, SearchObserver, plan};
 use gantry_placement::score::Balance;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::local_cluster::query_description_with;
@@ -33,27 +33,27 @@ impl SearchObserver for Deadline {
     fn report_progress(&self, _: usize, _: usize, _: f64) {}
 }
 
-fn move_to_json(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
+fn describe_move(cluster: &Cluster, step: &Step) -> Result<api::Move, CommandError> {
     let names = |location: Placement| {
-        Value::from_iter(location.nodes().map(|node| cluster.description.node(node).name.as_str()))
+        location.nodes().map(|node| cluster.description.node(node).name.clone()).collect()
     };
-    let fields = |op| {
-        let mut fields = json!(OpRequest::from(op).input_fields());
-        if let Some(object) = fields.as_object_mut() {
-            object.remove("reason");
-        }
-        fields
-    };
-    Ok(json!({
-        "instance": cluster.description.instance(step.instance).name,
-        "from": names(step.from),
-        "to": names(step.to),
-        "score": step.score,
-        "ops": Value::from_iter(build_opcodes(cluster, step)?.into_iter().map(fields)),
-    }))
+    let mut ops = Vec::new();
+    for op in build_opcodes(cluster, step)? {
+        let mut fields: api::Object =
+            serde_json::from_value(OpRequest::from(op).input_fields()).map_err(error)?;
+        fields.remove("reason");
+        ops.push(fields);
+    }
+    Ok(api::Move {
+        instance: cluster.description.instance(step.instance).name.clone(),
+        from: names(step.from),
+        to: names(step.to),
+        score: step.score,
+        ops,
+    })
 }
 
-fn search(description: Description, group: &str) -> Result<Value, CommandError> {
+fn search(description: Description, group: &str) -> Result<api::Balance, CommandError> {
     let preparation = PrepareOptions { kvm_node_memory_mib: 0, ..PrepareOptions::default() };
     let cluster = Cluster::new(description, &preparation).map_err(error)?;
     let nodes = cluster.description.find_group(group).map(|index| cluster.nodes_of(index));
@@ -67,14 +67,13 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
         steps = plan(&cluster, &layout, &nodes, &PlanOptions::default(), &deadline).steps;
     }
     let cost = Cost::for_steps(&cluster, &steps);
-    Ok(json!({
-        "initial_score": initial,
-        "score": steps.last().map_or(initial, |step| step.score),
-        "copied_mib": cost.copied_mib,
-        "migrated_mib": cost.migrated_mib,
-        "moves":
-            steps.iter().map(|step| move_to_json(&cluster, step)).collect::<Result<Value, _>>()?,
-    }))
+    Ok(api::Balance {
+        initial_score: initial,
+        score: steps.last().map_or(initial, |step| step.score),
+        copied_mib: cost.copied_mib,
+        migrated_mib: cost.migrated_mib,
+        moves: steps.iter().map(|step| describe_move(&cluster, step)).collect::<Result<_, _>>()?,
+    })
 }
 
 /// Returns the score of a node group, and the moves that lower it in execution order.
@@ -83,7 +82,10 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
 /// `NotDelivered` if the cluster does not answer, `TempInsufficientResources` if a new master has
 /// not heard from all nodes yet, the cluster's own fault if it returns one, or `InternalError`.
 #[must_use]
-pub fn propose_moves(client: Client, group: String) -> BoxFuture<'static, Result<Value, Fault>> {
+pub fn propose_moves(
+    client: Client,
+    group: String,
+) -> BoxFuture<'static, Result<api::Balance, Fault>> {
     let proposing = async move {
         let info = client.query_cluster().await?;
         if !info.unreported_nodes.is_empty() {

@@ -8,14 +8,17 @@ mod v3;
 
 use std::sync::LazyLock;
 
+use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::Method;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::auth::rights::Level;
 use crate::call::Call;
-use crate::response::ApiResult;
-use crate::v3::schema::Schema;
+use crate::response::{ApiError, ApiResult};
+use crate::v3::content::{Answer, Content, SchemaFn};
 
 pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     [v2::ALL, v3::ALL].into_iter().flatten().flat_map(|routes| routes()).collect()
@@ -109,24 +112,40 @@ pub(crate) struct Route {
     pub(crate) permission: Permission,
     pub(crate) mode: Mode,
     pub(crate) arguments: Vec<Argument>,
-    pub(crate) body: Option<Schema>,
-    pub(crate) response: Schema,
+    pub(crate) body: Option<SchemaFn>,
+    pub(crate) response: Content,
     pub(crate) action: Action,
 }
 
 /// Defines a route, such as `"GET /path"`, that a function handles.
-fn route<F: Future<Output = ApiResult> + Send + 'static>(
+fn route<A: Answer + 'static, F: Future<Output = ApiResult<A>> + Send + 'static>(
     request: &'static str,
     permission: Permission,
     summary: &'static str,
-    handle: fn(Call) -> F,
+    handle: impl Fn(Call) -> F + Send + Sync + 'static,
 ) -> Route {
-    Route::new(
-        request,
-        permission,
-        summary,
-        Action::Handle(Box::new(move |call| Box::pin(handle(call)))),
-    )
+    let action = Action::Handle(Box::new(move |call| Box::pin(handle(call).map_ok(A::into_http))));
+    Route::new(request, permission, summary, action).returns(A::CONTENT)
+}
+
+/// Like [`route`], for a function that also takes the parsed body.
+fn route_with_body<B, A, F>(
+    request: &'static str,
+    permission: Permission,
+    summary: &'static str,
+    handle: fn(Call, B) -> F,
+) -> Route
+where
+    B: DeserializeOwned + JsonSchema + Send + 'static,
+    A: Answer + 'static,
+    F: Future<Output = ApiResult<A>> + Send + 'static,
+{
+    let route = route(request, permission, summary, move |call| async move {
+        let fields = crate::submit::body_fields(&call.body)?;
+        let body = serde_path_to_error::deserialize(fields).map_err(ApiError::bad_request)?;
+        handle(call, body).await
+    });
+    Route { body: Some(SchemaGenerator::subschema_for::<B>), ..route }
 }
 
 /// Defines a route, such as `"PUT /path"`, that submits an opcode and requires write access.
@@ -134,7 +153,7 @@ fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Rou
     let action = Action::Job(JobTemplate { op_id, ..JobTemplate::default() });
     let route = Route::new(request, Permission::Cluster(Level::Write), summary, action);
     if route.is_version_3() {
-        route.with_arguments(&[REASON, v3::PLAN]).returns(Schema::Submitted)
+        route.with_arguments(&[REASON, v3::PLAN]).returns(Content::Submitted)
     } else {
         route.with_arguments(&[REASON])
     }
@@ -156,7 +175,7 @@ impl Route {
             mode: Mode::Normal,
             arguments: Vec::new(),
             body: None,
-            response: Schema::Any,
+            response: Content::Ganeti,
             action,
         }
     }
@@ -178,11 +197,7 @@ impl Route {
         Self { mode, ..self }
     }
 
-    fn with_body(self, body: Schema) -> Self {
-        Self { body: Some(body), ..self }
-    }
-
-    fn returns(self, response: Schema) -> Self {
+    fn returns(self, response: Content) -> Self {
         Self { response, ..self }
     }
 
@@ -236,6 +251,13 @@ mod tests {
 
     fn request(route: &Route) -> String {
         format!("{} {}", route.method, route.path)
+    }
+
+    #[test]
+    fn each_route_of_version_3_says_what_it_returns() {
+        for route in ROUTES.iter().filter(|route| route.is_version_3()) {
+            assert!(!matches!(route.response, Content::Ganeti), "{}", request(route));
+        }
     }
 
     #[test]

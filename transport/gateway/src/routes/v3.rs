@@ -2,9 +2,11 @@
 
 use gantry_model::query::Resource::{Group, Instance, Network, Node};
 
-use super::{Argument, ArgumentKind, Mode, Permission, REASON, Route, argument, job, route};
+use super::{
+    Argument, ArgumentKind, Mode, Permission, REASON, Route, argument, job, route, route_with_body,
+};
 use crate::auth::rights::Level;
-use crate::v3::schema::Schema;
+use crate::v3::content::Content;
 use crate::v3::{cluster, console, events, jobs, lists, openapi, session, usage};
 
 pub(super) const ALL: &[fn() -> Vec<Route>] = &[
@@ -60,13 +62,15 @@ fn login_routes() -> Vec<Route> {
         ["code", "state", "error", "error_description", "iss", "session_state", "scope"]
             .map(|name| argument(name, ArgumentKind::Text, "From the provider."));
     vec![
-        route("GET /3/session", Permission::Nothing, "Show who is logged in", session::show)
-            .returns(Schema::Session),
-        route("POST /3/session", Permission::Nothing, "Log in, and get a cookie", session::open)
-            .with_body(Schema::Login)
-            .returns(Schema::Session),
+        route("GET /3/session", Permission::Nothing, "Show who is logged in", session::show),
+        route_with_body(
+            "POST /3/session",
+            Permission::Nothing,
+            "Log in, and get a cookie",
+            session::open,
+        ),
         route("DELETE /3/session", Permission::Nothing, "Log out", session::close)
-            .returns(Schema::Empty),
+            .returns(Content::Empty),
         route(
             "GET /3/oidc/start",
             Permission::Nothing,
@@ -74,7 +78,7 @@ fn login_routes() -> Vec<Route> {
             session::start_oidc_login,
         )
         .with_mode(Mode::SingleSignOn)
-        .returns(Schema::Redirect),
+        .returns(Content::Redirect),
         route(
             "GET /3/oidc/callback",
             Permission::Nothing,
@@ -83,7 +87,7 @@ fn login_routes() -> Vec<Route> {
         )
         .with_arguments(&callback_arguments)
         .with_mode(Mode::SingleSignOn)
-        .returns(Schema::Redirect),
+        .returns(Content::Redirect),
     ]
 }
 
@@ -102,19 +106,16 @@ fn cluster_routes() -> Vec<Route> {
     ];
     vec![
         route("GET /3/openapi.json", Permission::Login, "This document", openapi::show),
-        route("GET /3/cluster", READ, "Show the cluster", cluster::show).returns(Schema::Cluster),
+        route("GET /3/cluster", READ, "Show the cluster", cluster::show),
         job("PATCH /3/cluster", "OP_CLUSTER_SET_PARAMS", "Change the cluster"),
-        route("GET /3/health", READ, "List problems, with their remedies", cluster::show_health)
-            .returns(Schema::Health),
-        route("GET /3/os", READ, "List operating systems and images", cluster::list_os)
-            .returns(Schema::Names),
-        route("GET /3/usage", READ, "Show how busy each node is", usage::list_node_loads)
-            .returns(Schema::Loads),
+        route("GET /3/health", READ, "List problems, with their remedies", cluster::show_health),
+        route("GET /3/os", READ, "List operating systems and images", cluster::list_os),
+        route("GET /3/usage", READ, "Show how busy each node is", usage::list_node_loads),
         route("GET /3/events", READ_SOME, "Follow what happens", events::follow)
             .with_arguments(&event_arguments)
-            .returns(Schema::Events),
+            .returns(Content::Events),
         route("GET /metrics", READ, "Get metrics for Prometheus", crate::metrics::show)
-            .returns(Schema::Text),
+            .returns(Content::Text),
     ]
 }
 
@@ -125,13 +126,13 @@ fn instance_routes() -> Vec<Route> {
         })
         .with_arguments(LIST)
         .with_arguments(PAGE)
-        .returns(Schema::Page(Instance)),
+        .returns(Content::Rows(Instance)),
         job("POST /3/instances", "OP_INSTANCE_CREATE", "Create an instance"),
         route("GET /3/instances/{instance_name}", READ_INSTANCE, "Show an instance", |call| {
             lists::show(call, Instance)
         })
         .with_arguments(&[FIELDS])
-        .returns(Schema::Object(Instance)),
+        .returns(Content::Row(Instance)),
         job("PATCH /3/instances/{instance_name}", "OP_INSTANCE_SET_PARAMS", "Change it"),
         job(
             "DELETE /3/instances/{instance_name}",
@@ -144,22 +145,21 @@ fn instance_routes() -> Vec<Route> {
             "Show what it has used",
             usage::show_instance_history,
         )
-        .with_arguments(&[PERIOD])
-        .returns(Schema::Usage),
+        .with_arguments(&[PERIOD]),
         route(
             "GET /3/instances/{instance_name}/serial",
             OPERATE,
             "Use its serial console",
             console::open_serial,
         )
-        .returns(Schema::WebSocket),
+        .returns(Content::WebSocket),
         route(
             "GET /3/instances/{instance_name}/display",
             OPERATE,
             "Use its VNC display",
             console::open_display,
         )
-        .returns(Schema::WebSocket),
+        .returns(Content::WebSocket),
     ]
 }
 
@@ -202,10 +202,10 @@ fn node_routes() -> Vec<Route> {
         route("GET /3/nodes", READ, "List nodes", |call| lists::list_page(call, Node))
             .with_arguments(LIST)
             .with_arguments(PAGE)
-            .returns(Schema::Page(Node)),
+            .returns(Content::Rows(Node)),
         route("GET /3/nodes/{node_name}", READ, "Show a node", |call| lists::show(call, Node))
             .with_arguments(&[FIELDS])
-            .returns(Schema::Object(Node)),
+            .returns(Content::Row(Node)),
         job("PATCH /3/nodes/{node_name}", "OP_NODE_SET_PARAMS", "Change it"),
         job("POST /3/nodes/{node_name}/evacuate", "OP_NODE_EVACUATE", "Move its instances away"),
         route(
@@ -214,8 +214,7 @@ fn node_routes() -> Vec<Route> {
             "Show what it has used",
             usage::show_node_history,
         )
-        .with_arguments(&[PERIOD])
-        .returns(Schema::Usage),
+        .with_arguments(&[PERIOD]),
     ]
 }
 
@@ -224,18 +223,17 @@ fn group_routes() -> Vec<Route> {
         route("GET /3/groups", READ, "List node groups", |call| lists::list_page(call, Group))
             .with_arguments(LIST)
             .with_arguments(PAGE)
-            .returns(Schema::Page(Group)),
+            .returns(Content::Rows(Group)),
         job("POST /3/groups", "OP_GROUP_ADD", "Create a node group"),
         route("GET /3/groups/{group_name}", READ, "Show a node group", |call| {
             lists::show(call, Group)
         })
         .with_arguments(&[FIELDS])
-        .returns(Schema::Object(Group)),
+        .returns(Content::Row(Group)),
         job("PATCH /3/groups/{group_name}", "OP_GROUP_SET_PARAMS", "Change it"),
         job("DELETE /3/groups/{group_name}", "OP_GROUP_REMOVE", "Remove it"),
         job("POST /3/groups/{group_name}/assign-nodes", "OP_GROUP_ASSIGN_NODES", "Add nodes to it"),
-        route("GET /3/groups/{group_name}/balance", READ, "Propose moves", cluster::balance)
-            .returns(Schema::Balance),
+        route("GET /3/groups/{group_name}/balance", READ, "Propose moves", cluster::balance),
     ]
 }
 
@@ -244,13 +242,13 @@ fn network_routes() -> Vec<Route> {
         route("GET /3/networks", READ, "List networks", |call| lists::list_page(call, Network))
             .with_arguments(LIST)
             .with_arguments(PAGE)
-            .returns(Schema::Page(Network)),
+            .returns(Content::Rows(Network)),
         job("POST /3/networks", "OP_NETWORK_ADD", "Create a network"),
         route("GET /3/networks/{network_name}", READ, "Show a network", |call| {
             lists::show(call, Network)
         })
         .with_arguments(&[FIELDS])
-        .returns(Schema::Object(Network)),
+        .returns(Content::Row(Network)),
         job("PATCH /3/networks/{network_name}", "OP_NETWORK_SET_PARAMS", "Change it"),
         job("DELETE /3/networks/{network_name}", "OP_NETWORK_REMOVE", "Remove it"),
         job("POST /3/networks/{network_name}/connect", "OP_NETWORK_CONNECT", "Connect a group"),
@@ -261,22 +259,18 @@ fn network_routes() -> Vec<Route> {
 fn job_routes() -> Vec<Route> {
     vec![
         route("GET /3/jobs", Permission::Login, "List jobs, newest first", jobs::list_page)
-            .with_arguments(PAGE)
-            .returns(Schema::Jobs),
-        route("POST /3/jobs", WRITE, "Submit a job of any opcodes", jobs::submit)
+            .with_arguments(PAGE),
+        route_with_body("POST /3/jobs", WRITE, "Submit a job of any opcodes", jobs::submit)
             .with_arguments(&[REASON, PLAN])
-            .with_body(Schema::NewJob)
-            .returns(Schema::Submitted),
-        route("GET /3/jobs/{job_id}", Permission::Login, "Show a job", jobs::show)
-            .returns(Schema::Job),
-        route("DELETE /3/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel)
-            .returns(Schema::Canceled),
+            .returns(Content::Submitted),
+        route("GET /3/jobs/{job_id}", Permission::Login, "Show a job", jobs::show),
+        route("DELETE /3/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel),
         route(
             "GET /3/jobs/{job_id}/events",
             Permission::Login,
             "Follow it to its end",
             jobs::follow,
         )
-        .returns(Schema::Events),
+        .returns(Content::Events),
     ]
 }

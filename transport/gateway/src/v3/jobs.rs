@@ -5,23 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gantry_api as api;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::plan::JobPlan;
-use gantry_model::jobs::steps::{StepRecord, StepResult};
-use gantry_model::jobs::{JobRecord, OpRecord};
+use gantry_model::jobs::JobRecord;
 use gantry_model::messages::USER_SOURCE;
 use gantry_model::query::{Cell, Resource};
-use gantry_model::units::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use super::content::Json;
 use super::events::{KEEP_ALIVE, format_frame};
+use super::views;
 use crate::auth::RECHECK_INTERVAL;
 use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
-use crate::tables::{self, format_time, items, table_query, text};
+use crate::tables::{self, items, table_query, text};
 use crate::{Gateway, response, submit};
 
 /// The master sends no notifications for steps, so a followed job is polled this often.
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Limit for concurrently followed jobs. Each holds a long-polling query at the master.
 const FOLLOWED_JOBS_MAX: usize = 256;
 
-fn user_of(job: &JobRecord) -> Option<&str> {
+pub(super) fn user_of(job: &JobRecord) -> Option<&str> {
     let trail = &job.ops.first()?.input.common.reason;
     trail.iter().find(|entry| entry.source == USER_SOURCE).map(|entry| entry.text.as_str())
 }
@@ -47,83 +47,34 @@ pub(crate) async fn query_visible_job(call: &Call, level: Level) -> ApiResult<Jo
     record.ok_or_else(|| ApiError::not_found(format!("job {id} does not exist")))
 }
 
-fn step_json(record: &StepRecord) -> Value {
-    let status = match (&record.result, &record.undone) {
-        (_, Some(_)) => "undone",
-        (None, _) => "running",
-        (Some(StepResult::Done(_)), _) => "done",
-        (Some(StepResult::Failed(_)), _) => "failed",
-    };
-    json!({ "name": record.step.name, "status": status })
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Job>> {
+    Ok(Json::new(&call, &views::job(&query_visible_job(&call, Level::Read).await?)))
 }
 
-fn job_json(job: &JobRecord) -> Value {
-    let op = |op: &OpRecord| {
-        let log = op.log.iter().map(|line| {
-            let time = format_time(line.at);
-            let kind = line.kind.as_str();
-            json!({ "serial": line.serial, "time": time, "kind": kind, "text": line.text })
-        });
-        let error = op
-            .fault
-            .as_ref()
-            .map(|fault| json!({ "code": fault.code.as_str(), "detail": fault.one_line() }));
-        json!({
-            "summary": op.input.op.summary(),
-            "status": op.status,
-            "input": op.input.input_fields(),
-            "result": op.result,
-            "error": error,
-            "steps": Value::from_iter(op.steps.iter().map(step_json)),
-            "log": Value::from_iter(log),
-        })
-    };
-    json!({
-        "id": job.id,
-        "status": job.status(),
-        "summary": job.summary(),
-        "user": user_of(job),
-        "received": format_time(job.received),
-        "started": job.start.map(format_time),
-        "ended": job.end.map(format_time),
-        "ops": Value::from_iter(job.ops.iter().map(op)),
-    })
+/// The user in the column `ops` of the job table.
+fn user_in(ops: &Value) -> Option<&str> {
+    items(&ops[0]["reason"]).iter().find(|entry| entry[0] == USER_SOURCE)?[1].as_str()
 }
 
-pub(crate) fn plan_json(plan: JobPlan) -> Value {
-    let mut document = json!({ "ops": plan.ops });
-    for (index, op) in plan.ops.iter().enumerate() {
-        let summaries =
-            op.submits.iter().flat_map(|job| &job.ops).map(|request| request.op.summary());
-        document["ops"][index]["submits"] = summaries.collect();
-    }
-    document
-}
-
-pub(crate) async fn show(call: Call) -> ApiResult {
-    Ok(super::json(&call, &job_json(&query_visible_job(&call, Level::Read).await?)))
-}
-
-/// Converts a row of the job table to a page item.
-fn page_item(row: &Value) -> Value {
-    let timestamp = |key: &str| {
+/// Converts a row of the job table. Returns `None` for a job that no longer exists.
+fn page_item(row: &Value) -> Option<api::JobItem> {
+    let time = |key: &str| {
         let seconds = row[key][0].as_u64()?;
         let micros = row[key][1].as_u64()?;
-        Some(format_time(Timestamp(seconds * 1_000_000 + micros)))
+        Some(api::Time::from_micros(seconds * 1_000_000 + micros))
     };
-    let user = items(&row["ops"][0]["reason"]).iter().find(|entry| entry[0] == USER_SOURCE);
-    json!({
-        "id": row["id"],
-        "status": row["status"],
-        "summary": Vec::from_iter(items(&row["summary"]).iter().map(text)).join(","),
-        "user": user.map(|entry| &entry[1]),
-        "received": timestamp("received_ts"),
-        "started": timestamp("start_ts"),
-        "ended": timestamp("end_ts"),
+    Some(api::JobItem {
+        id: row["id"].as_u64()?,
+        status: serde_json::from_value(row["status"].clone()).ok()?,
+        summary: Vec::from_iter(items(&row["summary"]).iter().map(text)).join(","),
+        user: user_in(&row["ops"]).map(str::to_owned),
+        received: time("received_ts")?,
+        started: time("start_ts"),
+        ended: time("end_ts"),
     })
 }
 
-pub(crate) async fn list_page(call: Call) -> ApiResult {
+pub(crate) async fn list_page(call: Call) -> ApiResult<Json<api::Page<api::JobItem>>> {
     let limit = super::lists::parse_limit(&call)?;
     let sees_all = call.caller.rights.has(Level::Read);
     let after = call.text("after").map(str::parse::<u64>).transpose();
@@ -135,14 +86,10 @@ pub(crate) async fn list_page(call: Call) -> ApiResult {
         Vec::new(),
         super::lists::build_filter(&call, Resource::Job)?,
     );
-    let author = json!(call.caller.author());
+    let author = call.caller.author();
     let id = |row: Vec<Cell>| match &row[..] {
         [Cell::Value(id)] => id.as_u64(),
-        [Cell::Value(id), Cell::Value(ops)]
-            if page_item(&json!({ "ops": ops }))["user"] == author =>
-        {
-            id.as_u64()
-        }
+        [Cell::Value(id), Cell::Value(ops)] if user_in(ops) == Some(&author) => id.as_u64(),
         _ => None,
     };
     let mut ids = Vec::from_iter(
@@ -156,31 +103,27 @@ pub(crate) async fn list_page(call: Call) -> ApiResult {
     if !names.is_empty() {
         let fields = ["id", "status", "summary", "ops", "received_ts", "start_ts", "end_ts"];
         let rows = tables::to_objects(call.client.query(Resource::Job, &fields, &names).await?);
-        page_items.extend(rows.filter(|row| !row["status"].is_null()).map(|row| page_item(&row)));
+        page_items.extend(rows.filter_map(|row| page_item(&row)));
     }
-    Ok(super::json(&call, &json!({ "items": page_items, "total": total, "next": next })))
+    Ok(Json::new(&call, &api::Page { items: page_items, total, next }))
 }
 
-pub(crate) async fn submit(call: Call) -> ApiResult {
-    let ops = items(&call.body["ops"]);
-    if ops.is_empty() || call.body.as_object().is_some_and(|body| body.len() > 1) {
-        return Err(ApiError::bad_request(
-            "the body must be {\"ops\": [...]}, with at least one opcode",
-        ));
+pub(crate) async fn submit(call: Call, api::NewJob { ops }: api::NewJob) -> ApiResult {
+    if ops.is_empty() {
+        return Err(ApiError::bad_request("ops: a job needs at least one opcode"));
     }
-    let read = |op: &Value| {
-        let mut fields = submit::body_fields(op)?;
+    let read = |mut fields: api::Object| {
         let op_id = fields
             .remove("OP_ID")
             .ok_or_else(|| ApiError::bad_request("an opcode needs an OP_ID"))?;
         submit::build_opcode(&call, &text(&op_id), fields)
     };
-    submit::submit(&call, ops.iter().map(read).collect::<ApiResult<_>>()?).await
+    submit::submit(&call, ops.into_iter().map(read).collect::<ApiResult<_>>()?).await
 }
 
-pub(crate) async fn cancel(call: Call) -> ApiResult {
+pub(crate) async fn cancel(call: Call) -> ApiResult<Json<api::Canceled>> {
     let pair = crate::v2::jobs::cancel_job(&call).await?;
-    Ok(super::json(&call, &json!({ "is_canceled": pair[0], "text": pair[1] })))
+    Ok(Json::new(&call, &api::Canceled { is_canceled: pair[0] == true, text: text(&pair[1]) }))
 }
 
 /// The followed jobs, each with its latest event. All streams of a job share one polling task.
@@ -189,7 +132,7 @@ pub(crate) struct FollowedJobs(Mutex<HashMap<JobId, watch::Sender<Bytes>>>);
 
 fn event(job: &JobRecord) -> Bytes {
     let id = if job.status().is_final() { "end".to_owned() } else { job.log_serial().to_string() };
-    format!("id: {id}\n{}", format_frame("job", &job_json(job))).into()
+    format!("id: {id}\n{}", format_frame("job", &json!(views::job(job)))).into()
 }
 
 impl FollowedJobs {

@@ -155,7 +155,7 @@ pub(crate) async fn list_page(call: Call, resource: Resource) -> ApiResult {
     let next = matching.get(limit).map(|_| matching[limit - 1].clone());
     matching.truncate(limit);
     let items = query_visible_rows(&call, resource, &fields, matching).await?;
-    Ok(super::json(&call, &json!({ "items": items, "total": total, "next": next })))
+    Ok(super::json_with_etag(&call, "", &gantry_api::Page { items, total, next }))
 }
 
 /// Fetches the named objects that still exist. Rights are checked again on the returned rows.

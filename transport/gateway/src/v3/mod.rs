@@ -4,29 +4,26 @@
 
 pub(crate) mod cluster;
 pub(crate) mod console;
+pub(crate) mod content;
 pub(crate) mod events;
 pub(crate) mod jobs;
 pub(crate) mod lists;
 pub(crate) mod openapi;
-pub(crate) mod schema;
 pub(crate) mod session;
 pub(crate) mod usage;
+pub(crate) mod views;
 
 use hyper::header::{ETAG, IF_NONE_MATCH};
 use hyper::{HeaderMap, StatusCode};
-use serde_json::Value;
+use serde::Serialize;
 
 use crate::call::Call;
 use crate::response;
 use crate::response::{HttpResponse, JSON, ResponseExt as _};
 
-pub(crate) fn json(call: &Call, value: &Value) -> HttpResponse {
-    json_with_etag(call, "", value)
-}
-
 /// Builds a JSON response. For GET requests, the ETag is `prefix` followed by a hash of the body.
-fn json_with_etag(call: &Call, prefix: &str, value: &Value) -> HttpResponse {
-    let body = format!("{value}\n");
+fn json_with_etag(call: &Call, prefix: &str, value: &impl Serialize) -> HttpResponse {
+    let body = response::to_json_line(value);
     if call.route.method != "GET" {
         return response::bytes(JSON, body);
     }

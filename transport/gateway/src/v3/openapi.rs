@@ -1,22 +1,42 @@
-//! Generates the OpenAPI 3.1 document from the route table, the opcode declarations and the
-//! master's query fields.
+//! Generates the OpenAPI 3.1 document from the route table, the types of `gantry_api`, the opcode
+//! declarations and the master's query fields.
 
+use gantry_api as api;
 use gantry_model::opcodes::{FieldDescription, OpCode};
 use gantry_model::query::{FieldDef, FieldKind, Resource};
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::schema;
-use super::schema::{Schema, type_schema};
+use super::content::{Content, Json};
+use super::views;
 use crate::call::Call;
 use crate::response::{ApiResult, JSON};
 use crate::routes::{Action, ArgumentKind, JobTemplate, Permission, ROUTES, Route};
 
+const SCHEMAS_PATH: &str = "/components/schemas/";
+
+/// The schema of a type that refers to no other.
+fn schema_of<T: JsonSchema>() -> Value {
+    T::json_schema(&mut SchemaGenerator::default()).into()
+}
+
+fn row_name(resource: Resource) -> String {
+    let (first, rest) = resource.as_str().split_at(1);
+    first.to_uppercase() + rest
+}
+
+fn reference(name: &str) -> Value {
+    json!({ "$ref": format!("#{SCHEMAS_PATH}{name}") })
+}
+
 fn sample_schema(sample: &Value) -> Value {
     match sample {
-        Value::Bool(_) => type_schema("boolean"),
-        Value::Number(number) => type_schema(if number.is_f64() { "number" } else { "integer" }),
-        Value::String(_) => type_schema("string"),
-        Value::Object(_) => type_schema("object"),
+        Value::Bool(_) => schema_of::<bool>(),
+        Value::Number(number) if number.is_f64() => schema_of::<f64>(),
+        Value::Number(_) => schema_of::<i64>(),
+        Value::String(_) => schema_of::<String>(),
+        Value::Object(_) => schema_of::<api::Object>(),
         // Tuple elements differ in type, and a disk to recreate is a number or a pair.
         Value::Array(items) => match &items[..] {
             [item] if !item.is_number() => json!({ "type": "array", "items": sample_schema(item) }),
@@ -44,7 +64,7 @@ fn opcode_schema(route: &Route, template: &JobTemplate) -> Value {
     properties["priority"] =
         json!({ "enum": [-10, 0, 10], "description": "Lower is more urgent." });
     properties["dry_run"] = json!({ "type": "boolean", "description": "Only check the job." });
-    properties["comment"] = type_schema("string");
+    properties["comment"] = schema_of::<String>();
     properties["depends"] =
         json!({ "type": "array", "items": {}, "description": "[job, [states]]" });
     for (name, text) in template.defaults {
@@ -63,67 +83,73 @@ fn content(description: &str, media_type: &str, schema: &Value) -> Value {
     json!({ "description": description, "content": { media_type: { "schema": schema } } })
 }
 
-fn responses(route: &Route) -> Value {
-    let text = type_schema("string");
-    let mut responses = match (route.response, route.response.to_json()) {
-        (Schema::Submitted, Some(schema)) => json!({
-            "202": content("The job is stored.", JSON, &schema),
-            "200": content("With `plan`: what the job would do.", JSON, &type_schema("@Plan")),
-        }),
-        (_, Some(schema)) => json!({ "200": content("Done.", JSON, &schema) }),
-        (Schema::Events, _) => {
-            json!({ "200": content("See docs/api.md.", "text/event-stream", &text) })
-        }
-        (Schema::Text, _) => {
-            json!({ "200": content("Done.", "text/plain", &text) })
-        }
-        (Schema::WebSocket, _) => {
-            json!({ "101": { "description": "A WebSocket; see docs/api.md." } })
-        }
-        (Schema::Redirect, _) => json!({ "303": { "description": "For browsers." } }),
-        _ => json!({ "204": { "description": "Done." } }),
-    };
-    if route.is_version_3() {
-        responses["default"] =
-            content("Refused.", "application/problem+json", &type_schema("@Problem"));
-        if route.method == "GET" && route.response.to_json().is_some() {
+fn responses(schemas: &mut SchemaGenerator, route: &Route) -> Value {
+    let text = schema_of::<String>();
+    let cacheable = |schema: Value| {
+        let mut responses = json!({ "200": content("Done.", JSON, &schema) });
+        if route.method == "GET" {
             responses["304"] = json!({ "description": "It has the ETag in `If-None-Match`." });
         }
-    }
+        responses
+    };
+    let mut responses = match route.response {
+        Content::Ganeti => return json!({ "200": content("Done.", JSON, &json!({})) }),
+        Content::Json(schema) => cacheable(schema(schemas).into()),
+        Content::Row(resource) => cacheable(reference(&row_name(resource))),
+        Content::Rows(resource) => cacheable(reference(&format!("{}Page", row_name(resource)))),
+        Content::Submitted => {
+            let job = schemas.subschema_for::<api::Submitted>();
+            let plan = schemas.subschema_for::<api::Plan>();
+            json!({
+                "202": content("The job is stored.", JSON, job.as_value()),
+                "200": content("With `plan`: what the job would do.", JSON, plan.as_value()),
+            })
+        }
+        Content::Events => {
+            json!({ "200": content("See docs/api.md.", "text/event-stream", &text) })
+        }
+        Content::Text => json!({ "200": content("Done.", "text/plain", &text) }),
+        Content::WebSocket => json!({ "101": { "description": "A WebSocket; see docs/api.md." } }),
+        Content::Redirect => json!({ "303": { "description": "For browsers." } }),
+        Content::Empty => json!({ "204": { "description": "Done." } }),
+    };
+    let problem = schemas.subschema_for::<api::Problem>();
+    responses["default"] = content("Refused.", "application/problem+json", problem.as_value());
     responses
 }
 
 fn parameters(route: &Route) -> Value {
-    let parameter = |location: &str, name: &str, kind: &str, doc: &str| {
+    let parameter = |location: &str, name: &str, schema: Value, doc: &str| {
         json!({
             "in": location, "name": name, "required": location == "path",
-            "schema": type_schema(kind),
+            "schema": schema,
             "description": doc,
         })
     };
-    let mut parameters =
-        Vec::from_iter(route.parameters().map(|name| parameter("path", name, "string", "")));
+    let mut parameters = Vec::from_iter(
+        route.parameters().map(|name| parameter("path", name, schema_of::<String>(), "")),
+    );
     parameters.extend(route.arguments.iter().map(|argument| {
-        let kind = match argument.kind {
-            ArgumentKind::Flag if route.is_version_3() => "boolean",
-            ArgumentKind::Flag | ArgumentKind::Number => "integer",
-            ArgumentKind::Text => "string",
-            ArgumentKind::Texts => "[]string",
+        let schema = match argument.kind {
+            ArgumentKind::Flag if route.is_version_3() => schema_of::<bool>(),
+            ArgumentKind::Flag | ArgumentKind::Number => schema_of::<u64>(),
+            ArgumentKind::Text => schema_of::<String>(),
+            ArgumentKind::Texts => schema_of::<Vec<String>>(),
         };
-        parameter("query", argument.name, kind, argument.doc)
+        parameter("query", argument.name, schema, argument.doc)
     }));
-    if route.response == Schema::Submitted {
+    if matches!(route.response, Content::Submitted) {
         let doc = "The same request with the same key gets the same job.";
-        parameters.push(parameter("header", "Idempotency-Key", "string", doc));
+        parameters.push(parameter("header", "Idempotency-Key", schema_of::<String>(), doc));
         if route.path.contains("{instance_name}") {
             let doc = "An ETag of the instance; the job fails if its configuration has changed.";
-            parameters.push(parameter("header", "If-Match", "string", doc));
+            parameters.push(parameter("header", "If-Match", schema_of::<String>(), doc));
         }
     }
     parameters.into()
 }
 
-fn operation(route: &Route) -> Value {
+fn operation(schemas: &mut SchemaGenerator, route: &Route) -> Value {
     let right = match route.permission {
         Permission::Nothing => "none".to_owned(),
         Permission::Login => "login".to_owned(),
@@ -141,7 +167,7 @@ fn operation(route: &Route) -> Value {
         "tags": [if route.is_version_3() { "version 3" } else { "version 2 (Ganeti)" }],
         "x-right": right,
         "parameters": parameters(route),
-        "responses": responses(route),
+        "responses": responses(schemas, route),
     });
     if route.permission == Permission::Nothing {
         operation["security"] = json!([]);
@@ -153,25 +179,26 @@ fn operation(route: &Route) -> Value {
                 json!(format!("Submits {}; see rapi(7) of Ganeti.", template.op_id));
             None
         }
-        Action::Handle(_) => route.body.and_then(Schema::to_json),
+        Action::Handle(_) => route.body.map(|schema| schema(schemas).into()),
     };
     if let Some(schema) = body {
         operation["requestBody"] = content("", JSON, &schema);
-        operation["requestBody"]["required"] = json!(schema["required"][0].is_string());
+        let is_required = route.body.is_some() || schema["required"][0].is_string();
+        operation["requestBody"]["required"] = json!(is_required);
     }
     operation
 }
 
 fn table_schema(resource: Resource, fields: &[FieldDef]) -> Value {
     let property = |field: &FieldDef| {
-        let mut schema = type_schema(match field.kind {
-            FieldKind::Text => "string?",
-            FieldKind::Number | FieldKind::Float => "number?",
-            FieldKind::Unit => "integer?",
-            FieldKind::Bool => "boolean?",
-            FieldKind::Timestamp => "time?",
-            FieldKind::Other => "any",
-        });
+        let mut schema = match field.kind {
+            FieldKind::Text => schema_of::<Option<String>>(),
+            FieldKind::Number | FieldKind::Float => schema_of::<Option<f64>>(),
+            FieldKind::Unit => schema_of::<Option<i64>>(),
+            FieldKind::Bool => schema_of::<Option<bool>>(),
+            FieldKind::Timestamp => schema_of::<Option<api::Time>>(),
+            FieldKind::Other => json!({}),
+        };
         let unit = if field.kind == FieldKind::Unit { ", in MiB" } else { "" };
         schema["description"] = json!(format!("{}{unit}", field.doc));
         (field.name.clone(), schema)
@@ -184,27 +211,40 @@ fn table_schema(resource: Resource, fields: &[FieldDef]) -> Value {
     })
 }
 
-pub(crate) async fn show(call: Call) -> ApiResult {
-    let mut schemas = Value::from_iter(schema::named_schemas());
-    let mut paths = json!({});
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Object>> {
+    let mut tables = Vec::new();
     for resource in [Resource::Instance, Resource::Node, Resource::Group, Resource::Network] {
-        let fields = call.client.query_fields(resource, &[]).await?.fields;
-        schemas[schema::schema_name(resource)] = table_schema(resource, &fields);
+        tables.push((resource, call.client.query_fields(resource, &[]).await?.fields));
     }
+    Ok(Json::new(&call, &views::object(document(&tables))))
+}
+
+fn document(tables: &[(Resource, Vec<FieldDef>)]) -> Value {
+    let mut settings = SchemaSettings::draft2020_12().for_serialize();
+    settings.definitions_path = SCHEMAS_PATH.into();
+    let mut generator = settings.into_generator();
+    let mut paths = json!({});
     for route in ROUTES.iter() {
-        paths[route.path][route.method.as_str().to_lowercase()] = operation(route);
+        paths[route.path][route.method.as_str().to_lowercase()] = operation(&mut generator, route);
+    }
+    let mut schemas = generator.take_definitions(true);
+    for (resource, fields) in tables {
+        let name = row_name(*resource);
+        let mut page = Value::from(api::Page::<api::Object>::json_schema(&mut generator));
+        page["properties"]["items"]["items"] = reference(&name);
+        schemas.insert(format!("{name}Page"), page);
+        schemas.insert(name, table_schema(*resource, fields));
     }
     let security_schemes = json!({
         "password": { "type": "http", "scheme": "basic" },
         "token": { "type": "http", "scheme": "bearer", "description": "From the OIDC provider." },
         "session": { "type": "apiKey", "in": "cookie", "name": crate::auth::cookies::SESSION.name },
     });
-    let document = json!({
+    json!({
         "openapi": "3.1.0",
         "info": { "title": "Gantry", "version": env!("CARGO_PKG_VERSION") },
         "security": [{ "password": [] }, { "token": [] }, { "session": [] }],
         "paths": paths,
         "components": { "schemas": schemas, "securitySchemes": security_schemes },
-    });
-    Ok(super::json(&call, &document))
+    })
 }

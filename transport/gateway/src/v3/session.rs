@@ -1,29 +1,28 @@
 //! Browser login and logout.
 
+use gantry_api as api;
 use hyper::StatusCode;
 use hyper::header::{LOCATION, SET_COOKIE};
-use serde_json::json;
 
+use super::content::Json;
+use super::views;
 use crate::auth::oidc::Oidc;
-use crate::auth::rights::Level;
 use crate::auth::{Caller, cookies};
 use crate::call::Call;
 use crate::response;
 use crate::response::{ApiError, ApiResult, HttpResponse, ResponseExt as _};
 
-fn session_response(call: &Call, caller: Option<&Caller>) -> HttpResponse {
-    let level =
-        |get_level: fn(&Caller) -> Option<Level>| caller.and_then(get_level).map(Level::as_str);
-    let document = json!({
-        "user": caller.map(|caller| &caller.name),
-        "cluster": level(|caller| caller.rights.cluster_level),
-        "instances": level(|caller| caller.rights.highest_level()),
-        "has_oidc": call.gateway.access.oidc.is_some(),
-    });
-    response::bytes(response::JSON, format!("{document}\n"))
+fn session_response(call: &Call, caller: Option<&Caller>) -> Json<api::Session> {
+    let session = api::Session {
+        user: caller.map(|caller| caller.name.clone()),
+        cluster: caller.and_then(|caller| caller.rights.cluster_level).map(views::right),
+        instances: caller.and_then(|caller| caller.rights.highest_level()).map(views::right),
+        has_oidc: call.gateway.access.oidc.is_some(),
+    };
+    Json::new(call, &session)
 }
 
-pub(crate) async fn show(call: Call) -> ApiResult {
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Session>> {
     let caller = match call.gateway.access.identify(&call.headers, call.client_address).await {
         Ok(caller) => Some(caller).filter(|caller| !caller.is_anonymous()),
         Err(error) if matches!(error.code, "unauthorized" | "forbidden") => {
@@ -48,13 +47,8 @@ async fn log_in(call: &mut Call, caller: ApiResult<Caller>) -> ApiResult<String>
     Ok(call.gateway.access.open_session(&call.caller))
 }
 
-pub(crate) async fn open(mut call: Call) -> ApiResult {
-    let (Some(user), Some(password)) = (call.body["user"].as_str(), call.body["password"].as_str())
-    else {
-        return Err(ApiError::bad_request(
-            "the body must have the texts \"user\" and \"password\"",
-        ));
-    };
+pub(crate) async fn open(mut call: Call, login: api::Login) -> ApiResult<Json<api::Session>> {
+    let api::Login { user, password } = &login;
     let caller =
         call.gateway.access.authenticate_password(user, password, call.client_address).await;
     let cookie = log_in(&mut call, caller).await?;

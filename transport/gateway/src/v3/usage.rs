@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use gantry_api as api;
 use gantry_model::messages::{NodeUsage, Period, QueryUsageHistory, UsagePoint};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
+use super::content::Json;
+use super::views;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
-use crate::tables::{self, format_time, items, text};
+use crate::tables::{self, items, text};
 
 /// How long measurements are cached. Nodes measure every 30 s, so querying them more often gains
 /// little.
@@ -55,13 +58,13 @@ fn round_to_three_decimals(value: f32) -> f64 {
     (f64::from(value) * 1e3).round() / 1e3
 }
 
-pub(crate) async fn list_node_loads(call: Call) -> ApiResult {
+pub(crate) async fn list_node_loads(call: Call) -> ApiResult<Json<api::List<api::NodeLoad>>> {
     let load = |(node, usage): &NodeWithUsage| {
         let cpus = usage.as_ref().and_then(|usage| usage.machine?.cpus);
-        json!({ "node": node["name"], "cpus": cpus.map(round_to_three_decimals) })
+        api::NodeLoad { node: text(&node["name"]), cpus: cpus.map(round_to_three_decimals) }
     };
-    let loads = Value::from_iter(fetch_node_usage(&call).await?.iter().map(load));
-    Ok(super::json(&call, &json!({ "items": loads })))
+    let items = fetch_node_usage(&call).await?.iter().map(load).collect();
+    Ok(Json::new(&call, &api::List { items }))
 }
 
 fn parse_period(call: &Call) -> ApiResult<Period> {
@@ -69,30 +72,28 @@ fn parse_period(call: &Call) -> ApiResult<Period> {
         .map_err(|_| ApiError::bad_request("period must be hour or day"))
 }
 
-fn history_response(call: &Call, mut points: Vec<UsagePoint>) -> ApiResult {
+fn history_response(call: &Call, mut points: Vec<UsagePoint>) -> ApiResult<Json<api::Usage>> {
     points.sort_by_key(|point| point.at);
-    let to_json = |point: &UsagePoint| {
-        json!({
-            "time": format_time(point.at),
-            "cpus": round_to_three_decimals(point.cpus),
-            "memory_bytes": point.memory_bytes as u64,
-            "read_bytes_per_s": point.disk[0] as u64,
-            "written_bytes_per_s": point.disk[1] as u64,
-            "received_bytes_per_s": point.network[0] as u64,
-            "sent_bytes_per_s": point.network[1] as u64,
-        })
-    };
-    Ok(super::json(call, &json!({ "points": Value::from_iter(points.iter().map(to_json)) })))
+    let points = points.iter().map(|point| api::UsagePoint {
+        time: views::time(point.at),
+        cpus: round_to_three_decimals(point.cpus),
+        memory_bytes: point.memory_bytes as u64,
+        read_bytes_per_s: point.disk[0] as u64,
+        written_bytes_per_s: point.disk[1] as u64,
+        received_bytes_per_s: point.network[0] as u64,
+        sent_bytes_per_s: point.network[1] as u64,
+    });
+    Ok(Json::new(call, &api::Usage { points: points.collect() }))
 }
 
-pub(crate) async fn show_node_history(call: Call) -> ApiResult {
+pub(crate) async fn show_node_history(call: Call) -> ApiResult<Json<api::Usage>> {
     let query = QueryUsageHistory { instance: None, period: parse_period(&call)? };
     let node = call.client.find_node_uuid(call.name()).await?;
     history_response(&call, call.client.query_usage_history(node, &query).await?)
 }
 
 /// Queries the nodes on which the instance has run recently. A node that is down leaves a gap.
-pub(crate) async fn show_instance_history(call: Call) -> ApiResult {
+pub(crate) async fn show_instance_history(call: Call) -> ApiResult<Json<api::Usage>> {
     let instance = call.query_object(Resource::Instance, &["uuid", "pnode", "events"]).await?;
     let uuid = text(&instance["uuid"]).parse().map_err(ApiError::internal)?;
     let query = QueryUsageHistory { instance: Some(uuid), period: parse_period(&call)? };

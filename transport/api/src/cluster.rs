@@ -1,0 +1,108 @@
+//! The cluster, its health and its balance.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{Object, Time};
+
+/// A summary of the cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Cluster {
+    pub name: String,
+    pub uuid: Uuid,
+    /// The version of Gantry on the master.
+    pub version: String,
+    /// The name of the master node.
+    pub master: String,
+    /// The names of the nodes that elect the master.
+    pub voters: Vec<String>,
+    /// Whether new jobs are refused.
+    pub is_queue_drained: bool,
+    /// The enabled ones; the first is the default.
+    pub hypervisors: Vec<String>,
+    /// The enabled ones; the first is the default.
+    pub disk_templates: Vec<String>,
+    /// The names of the node groups.
+    pub groups: Vec<String>,
+    /// The number of instances with each status.
+    pub instances: BTreeMap<String, u64>,
+    /// All settings, in Ganeti's format.
+    pub settings: Object,
+}
+
+/// The result of `gnt-cluster verify`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Health {
+    /// Errors come first.
+    pub findings: Vec<Finding>,
+}
+
+/// Something that is wrong with one object.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Finding {
+    /// Such as `ENODERPC`; docs/verify.md lists them.
+    pub code: String,
+    pub severity: Severity,
+    #[serde(rename = "type")]
+    pub object_type: ObjectType,
+    /// The name of the object. It can be empty for the cluster.
+    pub object: String,
+    /// What is wrong.
+    pub text: String,
+    /// What to do about it.
+    pub fix: String,
+    /// When the current master first saw it.
+    pub since: Option<Time>,
+    /// The event that has probably led to it.
+    pub cause: Option<String>,
+}
+
+/// Only an error makes `gnt-cluster verify` fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    Error,
+    Warning,
+}
+
+/// What a finding is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ObjectType {
+    Cluster,
+    Group,
+    Node,
+    Instance,
+    Repository,
+}
+
+/// The moves that `hbal` proposes for a node group. A lower score is better.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Balance {
+    pub initial_score: f64,
+    /// The score after all moves.
+    pub score: f64,
+    /// The size of the disks that the moves copy.
+    pub copied_mib: i64,
+    /// The memory of the guests that they migrate.
+    pub migrated_mib: i64,
+    /// In the order of their execution.
+    pub moves: Vec<Move>,
+}
+
+/// The move of one instance.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Move {
+    pub instance: String,
+    /// Its current nodes, with the primary first.
+    pub from: Vec<String>,
+    /// Its new nodes, with the primary first.
+    pub to: Vec<String>,
+    /// The score after this move.
+    pub score: f64,
+    /// The opcodes, for `POST /3/jobs`.
+    pub ops: Vec<Object>,
+}

@@ -1,0 +1,34 @@
+//! What nodes and guests use. Nodes measure that every 30 seconds.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Time;
+
+/// How busy a node is now.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeLoad {
+    pub node: String,
+    /// The number of busy CPUs. It is null if the node is down or has not measured yet.
+    pub cpus: Option<f64>,
+}
+
+/// The history of a node or a guest.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Usage {
+    /// Oldest first. A restart of a daemon or a node that is down leaves a gap.
+    pub points: Vec<UsagePoint>,
+}
+
+/// The averages of one interval.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct UsagePoint {
+    pub time: Time,
+    /// The number of busy CPUs.
+    pub cpus: f64,
+    pub memory_bytes: u64,
+    pub read_bytes_per_s: u64,
+    pub written_bytes_per_s: u64,
+    pub received_bytes_per_s: u64,
+    pub sent_bytes_per_s: u64,
+}

@@ -1,0 +1,69 @@
+//! What a route answers with. The schema of a JSON answer comes from its handler's return type, so
+//! the two cannot disagree.
+
+use std::marker::PhantomData;
+
+use gantry_model::query::Resource;
+use hyper::header::HeaderName;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Serialize;
+
+use crate::call::Call;
+use crate::response::{HttpResponse, ResponseExt as _};
+
+pub(crate) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Content {
+    /// Ganeti's documentation describes it.
+    Ganeti,
+    Json(SchemaFn),
+    /// One row with the fields that the client has chosen.
+    Row(Resource),
+    /// A page of such rows.
+    Rows(Resource),
+    /// The id of a job, or its plan.
+    Submitted,
+    Empty,
+    Redirect,
+    Text,
+    Events,
+    WebSocket,
+}
+
+/// What a handler can return.
+pub(crate) trait Answer {
+    const CONTENT: Content;
+
+    fn into_http(self) -> HttpResponse;
+}
+
+/// In version 3, the route table must say what such a handler returns.
+impl Answer for HttpResponse {
+    const CONTENT: Content = Content::Ganeti;
+
+    fn into_http(self) -> HttpResponse {
+        self
+    }
+}
+
+/// A response whose body is a `T`, or status 304 if the client has that already.
+pub(crate) struct Json<T>(HttpResponse, PhantomData<T>);
+
+impl<T: Serialize> Json<T> {
+    pub(crate) fn new(call: &Call, body: &T) -> Self {
+        Self(super::json_with_etag(call, "", body), PhantomData)
+    }
+
+    pub(crate) fn with_header(self, name: HeaderName, value: &str) -> Self {
+        Self(self.0.with_header(name, value), PhantomData)
+    }
+}
+
+impl<T: JsonSchema> Answer for Json<T> {
+    const CONTENT: Content = Content::Json(SchemaGenerator::subschema_for::<T>);
+
+    fn into_http(self) -> HttpResponse {
+        self.0
+    }
+}
