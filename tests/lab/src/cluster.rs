@@ -1,9 +1,10 @@
 //! Sets up a Gantry cluster and a guest on the lab's machines.
 
 use crate::machine::{Hardware, Machine};
+use crate::shell::Shell;
 
-/// The lab's guests are smaller than the default policy allows.
-const POLICY: &str = "--ipolicy-bounds-specs \
+/// An option of `cluster init`. The lab's guests are smaller than the default policy allows.
+pub const POLICY: &str = "--ipolicy-bounds-specs \
     min:memory-size=32,cpu-count=1,disk-count=0,disk-size=1,nic-count=0,spindle-use=0/\
     max:memory-size=32768,cpu-count=8,disk-count=16,disk-size=1048576,nic-count=8,spindle-use=12";
 
@@ -46,7 +47,9 @@ impl Machine {
         }
         self.run(&format!("{variables}setsid -f gantry daemon >>/var/log/gantry 2>&1"));
     }
+}
 
+impl Shell {
     /// Adds `web1` with the guest of `hv/guest/tiny.S`, and without a network.
     #[track_caller]
     pub fn add_guest(&self, options: &str) {

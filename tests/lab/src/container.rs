@@ -9,17 +9,30 @@ use tempfile::TempDir;
 
 use crate::shell::Shell;
 
+/// Prints the path of a child cgroup `$name` in each hierarchy that systemd uses. In a common
+/// cgroup, the systemd of one container would wait for the services of another.
+const LIST_CGROUPS: &str = r#"cgroups() {
+  for root in $(findmnt -nlo TARGET -t cgroup2); do
+    echo "$root$(sed -n 's/^0:://p' /proc/self/cgroup)/$name"
+  done
+  for root in $(findmnt -nlo TARGET -t cgroup -O name=systemd); do
+    echo "$root$(sed -n 's/.*name=systemd://p' /proc/self/cgroup)/$name"
+  done
+}"#;
+
 /// An isolated network namespace with a switch. It derefs to a shell on its router,
 /// 192.0.2.254.
 pub struct Network {
     name: String,
+    shared: TempDir,
     shell: Shell,
 }
 
 /// A booted container whose `eth0` is on a [`Network`], without an address. It derefs to a root
-/// shell in `/root`.
+/// shell in `/root`. All containers of a network have the same directory at `/srv/shared`.
 pub struct Container {
-    nspawn: Child,
+    hostname: String,
+    nspawn: Option<Child>,
     /// The process id of the container's systemd, once it is known.
     pid: Option<String>,
     root: TempDir,
@@ -32,8 +45,11 @@ impl Network {
         let name = format!("gantry-lab-{}", std::process::id());
         Shell::host().run(&format!("ip netns add {name}"));
         let shell = Shell::new("router", &["ip", "netns", "exec", &name, "bash", "-c"]);
-        let network = Self { name, shell };
-        network.run("ip link add switch up type bridge; ip address add 192.0.2.254/24 dev switch");
+        let shared = TempDir::with_prefix_in("gantry-lab-", "/var/tmp").expect("a directory");
+        let network = Self { name, shared, shell };
+        // A bridge without its own address borrows that of a port, and changes it with the ports.
+        network.run("ip link add switch up address 52:54:00:00:00:fe type bridge");
+        network.run("ip address add 192.0.2.254/24 dev switch");
         network
     }
 
@@ -45,31 +61,81 @@ impl Network {
         host.run(&format!("cp -a {image}/. {path}; echo {hostname} >{path}/etc/hostname"));
         // Otherwise two containers would derive the same MAC addresses.
         host.run(&format!("systemd-id128 new >{path}/etc/machine-id"));
-        let log = File::create(root.path().join("console")).expect("can be written");
-        let nspawn = Command::new("setpriv")
-            .args(["--pdeathsig", "TERM", "systemd-nspawn", "--boot", "--private-network"])
-            .args(["--register=no", "--keep-unit", "--link-journal=no", "--directory", &path])
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a descriptor"))
-            .stderr(log)
-            .spawn()
-            .expect("setpriv is installed");
-        let mut container = Container { nspawn, pid: None, root, shell: Shell::host() };
-        let find_init = format!("pgrep --parent {} --exact systemd", container.nspawn.id());
-        let pid = host.wait_for(&find_init, "[0-9]").text().to_owned();
-        let enter = format!(
-            "nsenter --all --target {pid} env -i --chdir=/root HOME=/root \
-             PATH=/usr/sbin:/usr/bin bash -c"
-        );
-        container.shell = Shell::new(hostname, &enter.split(' ').collect::<Vec<_>>());
-        container.pid = Some(pid.clone());
-        self.run(&format!("ip link add to{pid} up master switch type veth peer eth0 netns {pid}"));
-        container.wait_for("systemctl is-active multi-user.target", "^active");
+        let hostname = hostname.to_owned();
+        let mut container =
+            Container { hostname, nspawn: None, pid: None, root, shell: Shell::host() };
+        container.power_on(self);
         container
     }
 }
 
 impl Container {
+    /// Boots from the files as they were left.
+    pub fn power_on(&mut self, network: &Network) {
+        assert!(!self.is_running(), "{} is on already", self.hostname);
+        self.power_off();
+        let log = File::create(self.root.path().join("console")).expect("can be written");
+        let enter_cgroups = self.for_each_cgroup(r#"mkdir "$each"; echo $$ >"$each/cgroup.procs""#);
+        let nspawn = Command::new("setpriv")
+            .args([
+                "--pdeathsig",
+                "TERM",
+                "bash",
+                "-ec",
+                &format!("{enter_cgroups}; exec \"$@\""),
+                "-",
+            ])
+            .args(["systemd-nspawn", "--boot", "--private-network"])
+            .args(["--register=no", "--keep-unit", "--link-journal=no", "--directory"])
+            .arg(self.root.path())
+            .arg(format!("--bind={}:/srv/shared", network.shared.path().display()))
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().expect("a descriptor"))
+            .stderr(log)
+            .spawn()
+            .expect("setpriv is installed");
+        let find_init =
+            format!("pgrep --parent {} --exact systemd", self.nspawn.insert(nspawn).id());
+        let pid = Shell::host().wait_for(&find_init, "[0-9]").text().to_owned();
+        let enter = format!(
+            "nsenter --all --target {pid} env -i --chdir=/root HOME=/root \
+             PATH=/usr/sbin:/usr/bin bash -c"
+        );
+        self.shell = Shell::new(&self.hostname, &enter.split(' ').collect::<Vec<_>>());
+        self.pid = Some(pid.clone());
+        network
+            .run(&format!("ip link add to{pid} up master switch type veth peer eth0 netns {pid}"));
+        self.wait_for("systemctl is-active multi-user.target", "^active");
+    }
+
+    /// Kills all its processes. Unlike a machine, it does not lose the writes in its page cache.
+    pub fn power_off(&mut self) {
+        let is_running = self.is_running();
+        let Some(mut nspawn) = self.nspawn.take() else { return };
+        let pid = self.pid.take().unwrap_or_else(|| nspawn.id().to_string());
+        if is_running {
+            // Killing the container's init kills all its other processes.
+            clean_up(&format!("kill -9 {pid}"));
+        }
+        nspawn.wait().expect("it is our child");
+        clean_up(&self.for_each_cgroup(r#"find "$each" -type d -delete"#));
+    }
+
+    /// A container that reboots stays off.
+    pub fn is_running(&mut self) -> bool {
+        self.nspawn.as_mut().is_some_and(|nspawn| matches!(nspawn.try_wait(), Ok(None)))
+    }
+
+    /// The host's process id of the container's systemd.
+    pub fn init_pid(&self) -> &str {
+        self.pid.as_deref().expect("it has booted")
+    }
+
+    fn for_each_cgroup(&self, script: &str) -> String {
+        let name = self.root.path().file_name().expect("it has a name").display();
+        format!("name={name}; {LIST_CGROUPS}; for each in $(cgroups); do {script}; done")
+    }
+
     /// Copies a file of the host into the container.
     pub fn copy_in(&self, source: &str, destination: &str) {
         let root = self.root.path().display();
@@ -113,9 +179,6 @@ impl Drop for Container {
             let console = format!("tail {}/console", self.root.path().display());
             println!("{}", Shell::host().try_run(&console).text());
         }
-        // Killing the container's init kills all its other processes.
-        let pid = self.pid.take().unwrap_or_else(|| self.nspawn.id().to_string());
-        clean_up(&format!("kill -9 {pid}"));
-        self.nspawn.wait().expect("it is our child");
+        self.power_off();
     }
 }

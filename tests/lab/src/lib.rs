@@ -16,7 +16,7 @@ mod machine;
 mod servers;
 mod shell;
 
-pub use cluster::form_cluster;
+pub use cluster::{POLICY, form_cluster};
 pub use container::{Container, Network};
 pub use disk_model::DiskModel;
 pub use machine::{Hardware, Machine, boot};
