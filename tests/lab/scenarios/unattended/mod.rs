@@ -1,134 +1,14 @@
 //! Scenarios for `docs/fencing.md` and `docs/notifications.md`, with default timeouts.
 //!
-//! `ROUNDS` sets the number of incidents for each method. Each takes about five minutes.
+//! Emulated machines have DRBD and a watchdog. Containers have systemd and a real fence agent, and
+//! run at full speed. `ROUNDS` sets the number of incidents.
 
 #![expect(clippy::print_stdout, reason = "the output of a scenario is its transcript")]
-#![expect(clippy::disallowed_methods, reason = "the watchdogs of the lab run in real time")]
+#![expect(clippy::disallowed_methods, reason = "the timeouts of the lab run in real time")]
 
+mod containers;
+mod controller;
+mod machines;
+mod rack;
+mod rounds;
 mod site;
-
-use std::collections::BTreeSet;
-use std::time::Instant;
-
-use gantry_lab::{number_from_env, poll};
-
-use self::site::{Method, Site};
-
-const DAEMON: &str = "-fx 'gantry daemon'";
-const UNPLUG: &str = "ip link set eth1 down; ip link set eth2 down";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Incident {
-    PowerCut,
-    FrozenDaemon,
-    Partition,
-    Reboot,
-}
-
-const INCIDENTS: [Incident; 4] =
-    [Incident::FrozenDaemon, Incident::Partition, Incident::Reboot, Incident::PowerCut];
-
-fn stop_daemon(site: &Site, signal: &str) {
-    let machine = &site.machines[site.primary];
-    machine.run(&format!("pkill -{signal} {DAEMON}"));
-    machine.wait_for(&format!("pgrep {DAEMON} || echo gone"), "^gone$");
-}
-
-fn make_master(site: &Site, index: usize) {
-    let command = "gantry cluster master-failover; gantry cluster getmaster";
-    site.machines[index].wait_for(command, &format!("^lab{}.example$", index + 1));
-}
-
-/// Strikes the node with the guest, and brings it back.
-fn run_incident(site: &mut Site, incident: Incident) {
-    let victim = site.primary;
-    let machine = &mut site.machines[victim];
-    match incident {
-        Incident::PowerCut => machine.power_off(),
-        Incident::FrozenDaemon => drop(machine.run(&format!("pkill -STOP {DAEMON}"))),
-        Incident::Partition => drop(machine.run(UNPLUG)),
-        Incident::Reboot => return reboot(site),
-    }
-    let began = Instant::now();
-    site.wait_for_failover();
-    println!("=== the guest runs elsewhere after {:.1?}", began.elapsed());
-    site.power_on(victim);
-    let name = format!("lab{}", victim + 1);
-    let powered = site.observer().run(&format!("gantry node list --no-headers -o powered {name}"));
-    let option = if powered.text() == "N" { "--node-powered yes" } else { "" };
-    site.observer().wait_for(&format!("gantry node modify --offline no {option} {name}"), "");
-}
-
-fn reboot(site: &mut Site) {
-    let victim = site.primary;
-    site.machines[victim].run("echo stopping >/tmp/system-state");
-    stop_daemon(site, "TERM");
-    let machine = &mut site.machines[victim];
-    machine.assert_fails("pgrep -f '^[^ ]*qemu.* -name web1'", "");
-    machine.assert_fails("grep -x active /sys/class/watchdog/watchdog0/state", "");
-    machine.run("sync");
-    machine.power_off();
-    site.assert_nobody_is_fenced();
-    site.power_on(victim);
-}
-
-fn count_clears(messages: &BTreeSet<String>) -> usize {
-    messages.iter().filter(|text| text.contains("incident.resolved")).count()
-}
-
-fn run_rounds(method: Method) {
-    let mut site = Site::build(method);
-    for (round, incident) in (0..number_from_env("ROUNDS", 15)).zip(INCIDENTS.iter().cycle()) {
-        let strikes_master = round % 3 == 1;
-        println!("=== round {round}: {incident:?}, {method:?}, on the master: {strikes_master}");
-        make_master(&site, if strikes_master { site.primary } else { 2 });
-        run_incident(&mut site, *incident);
-        site.wait_until_protected();
-
-        let n_incidents = round as usize + 1;
-        let messages = poll(|| site.messages(), |messages| count_clears(messages) >= n_incidents);
-        let n_clears = count_clears(&messages);
-        assert_eq!([messages.len() - n_clears, n_clears], [n_incidents; 2], "{messages:#?}");
-    }
-    println!("{:#?}", site.messages());
-}
-
-#[test]
-#[ignore = "needs the lab"]
-fn rounds_with_watchdogs() {
-    run_rounds(Method::Watchdog);
-}
-
-#[test]
-#[ignore = "needs the lab"]
-fn rounds_with_power_control() {
-    run_rounds(Method::Power);
-}
-
-#[test]
-#[ignore = "needs the lab"]
-fn restarts_and_short_outages_reset_no_machine() {
-    let mut site = Site::build(Method::Watchdog);
-    stop_daemon(&site, "KILL");
-    site.machines[0].start_daemon();
-    make_master(&site, 2);
-    site.wait_until_protected();
-    site.machines[0].run(&format!("{UNPLUG}; sleep 10; {}", UNPLUG.replace("down", "up")));
-    site.wait_until_protected();
-    site.machines[0].run("cat /sys/class/watchdog/watchdog0/state").assert_is("active");
-    stop_daemon(&site, "TERM");
-    site.assert_nobody_is_fenced();
-    site.machines[0].start_daemon();
-    site.wait_until_protected();
-}
-
-/// Linux feeds the watchdog when it closes the files of a dead process.
-#[test]
-#[ignore = "needs the lab"]
-fn a_daemon_that_dies_at_the_end_of_its_lease_is_still_fenced_in_time() {
-    let mut site = Site::build(Method::Watchdog);
-    make_master(&site, 2);
-    site.machines[0].run(&format!("pkill -STOP {DAEMON}; sleep 24; pkill -KILL {DAEMON}"));
-    site.machines[0].run("sleep 15; pgrep -f '^[^ ]*qemu.* -name web1'");
-    site.wait_for_failover();
-}

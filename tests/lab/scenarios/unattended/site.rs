@@ -6,17 +6,8 @@ use std::time::{Duration, Instant};
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster, poll};
 
+use super::rounds::{RECEIVER, add_receiver};
 use crate::drbd::{IN_SYNC_PATTERN, STATE_COMMAND};
-
-/// Runs on every machine, because any of them can be the master. It records each request durably.
-const RECEIVER: &str = r#"#!/bin/bash
-while read -r name value && [ -n "$value" ]; do
-  case $name in webhook-id:) id=${value%?} ;; content-length:) length=${value%?} ;; esac
-done
-read -r -N "$length" body
-echo "$id $body" >>/srv/messages
-sync /srv/messages
-printf 'HTTP/1.1 204 No Content\r\n\r\n'"#;
 
 /// Leaves a request for [`Site::serve_power_requests`], and waits until it is carried out.
 const OOB_PROGRAM: &str = r#"#!/bin/sh
@@ -25,12 +16,13 @@ power-off) echo "$2" >/tmp/request; while [ -e /tmp/request ]; do sleep 0.2; don
 power-status) [ -e "/tmp/off-$2" ] && echo '{"powered": false}' || echo '{"powered": true}' ;;
 esac"#;
 
-/// The machines have no systemd. `tests/systemd/run` tests the real one.
+/// The machines have no systemd. The containers do.
 const SYSTEMCTL: &str = "#!/bin/sh\ncat /tmp/system-state";
 
 /// Without it, `verify` warns that LVM scans the disks of guests, which is one more notification.
 const LVM_FILTER: &str = r#"devices { global_filter = ["r|^/dev/drbd|"] }"#;
 
+/// It runs on every machine, because any of them can be the master.
 const START_RECEIVER: &str =
     "setsid -f socat TCP-LISTEN:8099,bind=127.0.0.1,fork EXEC:/srv/receiver >/dev/null 2>&1";
 
@@ -74,11 +66,7 @@ impl Site {
         };
         lab1.run(&format!("gantry group modify --node-parameters {parameters} default"));
         lab1.run("gantry cluster modify --auto-failover yes");
-        lab1.run(
-            "echo http://127.0.0.1:8099/ >/tmp/url; head -c 32 /dev/urandom | base64 >/tmp/key; \
-             gantry notification add --kind webhook --url-file /tmp/url \
-             --signing-key-file /tmp/key pager",
-        );
+        add_receiver(lab1, "127.0.0.1");
         let site = Self { machines, method, primary: 0, n_boots: 1 };
         site.wait_until_protected();
         site
