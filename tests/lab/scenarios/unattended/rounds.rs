@@ -65,6 +65,6 @@ pub(super) fn add_receiver(node: &Shell, address: &str) {
 
 /// `node` is `lab1` for the index 0.
 pub(super) fn make_master(node: &Shell, index: usize) {
-    let command = "gantry cluster master-failover; gantry cluster getmaster";
-    node.wait_for(command, &format!("^lab{}.example$", index + 1));
+    let is_master = format!("gantry cluster getmaster | grep -x lab{}.example", index + 1);
+    node.wait_for(&format!("{is_master} || gantry cluster master-failover; {is_master}"), "");
 }
