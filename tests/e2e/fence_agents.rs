@@ -155,3 +155,42 @@ fn a_live_verify_asks_the_controller_at_once() {
     fs::write(controller.dir.join("power"), "0").expect("written");
     assert!(verify_live().contains("reports it as off while it runs"));
 }
+
+/// An agent for a PDU whose outlets are files. Like fence_apc_snmp, it uses only the first plug of
+/// a list. It hangs in a power-off if the file `hang` exists.
+const PDU_AGENT: &str = r#"#!/bin/sh
+cd "${0%/*}"
+if [ "$*" = '-o metadata' ]; then
+  echo '<agent><parameter name="plug"/>'
+  echo '<action name="off"/><action name="reboot"/><action name="status"/></agent>'
+  exit
+fi
+eval "$(cat)"
+outlet=off-${plug%%,*}
+case $action in
+off) [ ! -e hang ] || { echo $$ >hang; exec sleep 600; }; touch "$outlet" ;;
+status) [ ! -e "$outlet" ] || { echo 'Status: OFF'; exit 2; }; echo 'Status: ON' ;;
+esac
+"#;
+
+/// The second node is fed by the outlets 3 and 4.
+fn with_pdu() -> (Cluster, TestDir) {
+    let pdu = TestDir::new();
+    let agent = pdu.join("agent");
+    fs::write(&agent, PDU_AGENT).expect("written");
+    fs::set_permissions(&agent, fs::Permissions::from_mode(0o700)).expect("set");
+    let cluster = Cluster::with_nodes(2);
+    let parameters = format!(r"fence_agent={},fence_plug=3\,4", agent.display());
+    cluster.gantry(&["node", "modify", "--node-parameters", &parameters, "node2.t"]).success();
+    (cluster, pdu)
+}
+
+#[test]
+fn a_machine_is_off_only_if_all_its_outlets_are() {
+    let (cluster, pdu) = with_pdu();
+    let is_off = || cluster.run_line("node power status node2.t").contains("unpowered");
+    fs::write(pdu.join("off-3"), "").expect("written");
+    assert!(!is_off());
+    cluster.run_line("node power off -f node2.t");
+    assert!(pdu.join("off-4").exists() && is_off());
+}

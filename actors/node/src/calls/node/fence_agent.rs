@@ -14,6 +14,7 @@ use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
 use gantry_model::opcodes::OOB_TIMEOUT;
 use gantry_model::rpc::facts::Fact;
 use gantry_wire::ErrorChain;
+use tokio::time::Instant;
 
 use crate::env::NodeEnv;
 
@@ -64,8 +65,18 @@ pub(crate) async fn run(
     let running = async {
         let describe = base_command(agent).args(["-o", "metadata"]).timeout(METADATA_TIMEOUT);
         let known = parse_parameter_names(&env.programs.run(describe).await?.text())?;
-        let command = build_command(agent, action, &known, &wrappers)?;
-        parse_answer(action, env.programs.run(command.timeout(timeout)).await)
+        let deadline = Instant::now() + timeout;
+        let mut answer = None;
+        for (agent, action) in split_by_plug(agent, action) {
+            let command = build_command(&agent, action, &known, &wrappers)?
+                .timeout(deadline.saturating_duration_since(Instant::now()));
+            let latest = parse_answer(action, env.programs.run(command).await)?;
+            // One outlet with power keeps the machine on.
+            if answer != Some(OobAnswer::Powered(true)) {
+                answer = latest;
+            }
+        }
+        Ok(answer)
     };
     running.await.map_err(|error| describe_failure(agent, &error))
 }
@@ -74,6 +85,27 @@ pub(crate) async fn run(
 pub(crate) async fn query_power(env: &NodeEnv, agent: &FenceAgent) -> Result<Fact, Fault> {
     let answer = run(env, agent, OobAction::PowerStatus, OOB_TIMEOUT.into()).await?;
     Ok(Fact::Power(answer == Some(OobAnswer::Powered(true))))
+}
+
+/// One run of the agent for each outlet. Agents accept a list, but some then switch only its first
+/// outlet and report success; see findings/fence-apc-snmp-switches-one-plug.sh.
+fn split_by_plug(agent: &FenceAgent, action: OobAction) -> Vec<(FenceAgent, OobAction)> {
+    let Some(plugs) = agent.options.get("plug").filter(|plugs| plugs.contains(',')) else {
+        return vec![(agent.clone(), action)];
+    };
+    let actions = match action {
+        OobAction::PowerCycle => vec![OobAction::PowerOff, OobAction::PowerOn],
+        other => vec![other],
+    };
+    let mut runs = Vec::new();
+    for action in actions {
+        for plug in plugs.split(',') {
+            let mut single = agent.clone();
+            single.options.insert("plug".to_owned(), plug.trim().to_owned());
+            runs.push((single, action));
+        }
+    }
+    runs
 }
 
 fn base_command(agent: &FenceAgent) -> Command {
@@ -198,7 +230,7 @@ fn describe_failure(agent: &FenceAgent, error: &AgentError) -> Fault {
             format!("{stderr_tail} ({status})")
         }
         AgentError::Command(CommandError::TimedOut { timeout, .. }) => {
-            format!("it was killed after {timeout:?}")
+            format!("it was killed after {timeout:.0?}")
         }
         other => ErrorChain(other).to_string(),
     };
