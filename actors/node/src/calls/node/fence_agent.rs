@@ -49,6 +49,11 @@ enum AgentError {
     UnknownParameter(String),
     #[error("the parameter {0} cannot be used, because it would expose the credentials")]
     ExposesSecrets(String),
+    #[error(
+        "it would ignore fence_plug and might switch another machine; select the machine with \
+         fence_address or fence_options"
+    )]
+    IgnoresPlug,
     #[error("it has not reported whether the machine is on")]
     NoStatus,
 }
@@ -150,6 +155,10 @@ fn build_command(
     known: &BTreeSet<String>,
     wrappers: &Path,
 ) -> Result<Command, AgentError> {
+    // Agents without outlets still list `plug`, as another name for their address.
+    if agent.options.contains_key("plug") && known.contains("port_as_ip") {
+        return Err(AgentError::IgnoresPlug);
+    }
     let mut command = base_command(agent);
     let mut parameters: BTreeMap<String, String> = agent.options.clone();
     let mut is_wrapped = false;
@@ -294,6 +303,18 @@ mod tests {
             assert!(matches!(described, Err(AgentError::NoPowerControl)), "{name}");
         }
         describe(&agent("fence_redfish", "password", "")).await.expect("it controls power");
+    }
+
+    #[tokio::test]
+    #[ignore = "needs fence-agents"]
+    async fn a_plug_is_refused_for_agents_that_would_ignore_it() {
+        for name in ["fence_redfish", "fence_ipmilan"] {
+            let mut agent = agent(name, "password", "");
+            agent.options.insert("plug".to_owned(), "2".to_owned());
+            let known = describe(&agent).await.expect("an agent");
+            let command = build_command(&agent, OobAction::PowerOff, &known, Path::new("/"));
+            assert!(matches!(command, Err(AgentError::IgnoresPlug)), "{name}");
+        }
     }
 
     #[tokio::test]
