@@ -47,6 +47,8 @@ enum AgentError {
     NoPowerControl,
     #[error("it has no parameter {0}; its manual page lists them")]
     UnknownParameter(String),
+    #[error("it takes no {0}; remove that with the line {0}=default in --fence-secrets-from")]
+    UnknownSecret(String),
     #[error("the parameter {0} cannot be used, because it would expose the credentials")]
     ExposesSecrets(String),
     #[error(
@@ -173,6 +175,9 @@ fn build_command(
         }
     }
     for name in agent.secrets.names() {
+        if !known.contains(name) {
+            return Err(AgentError::UnknownSecret(name.to_owned()));
+        }
         let mut value = agent.secrets.reveal(name).unwrap_or_default();
         if is_wrapped {
             command = command.env(format!("FENCE_{}", name.to_uppercase()), value);
