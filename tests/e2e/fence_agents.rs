@@ -194,3 +194,15 @@ fn a_machine_is_off_only_if_all_its_outlets_are() {
     cluster.run_line("node power off -f node2.t");
     assert!(pdu.join("off-4").exists() && is_off());
 }
+
+#[test]
+fn a_power_off_does_not_outlive_its_daemon() {
+    let (mut cluster, pdu) = with_pdu();
+    fs::write(pdu.join("hang"), "").expect("written");
+    cluster.run_line("node power off -f --submit node2.t");
+    let pid: u32 = eventually("the agent hangs", || {
+        fs::read_to_string(pdu.join("hang")).ok()?.trim().parse().ok()
+    });
+    cluster.kill(1);
+    eventually("the agent is gone", || fs::read_link(format!("/proc/{pid}/exe")).err());
+}

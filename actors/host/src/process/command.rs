@@ -27,6 +27,7 @@ pub struct Command {
     cwd: PathBuf,
     timeout: Duration,
     input: Option<Input>,
+    dies_with_parent: bool,
 }
 
 /// The standard input of a program. `Debug` hides it, because it is how programs get passwords.
@@ -53,6 +54,7 @@ impl Command {
             cwd: PathBuf::from("/"),
             timeout: TIMEOUT_DEFAULT,
             input: None,
+            dies_with_parent: false,
         }
     }
 
@@ -110,6 +112,18 @@ impl Command {
     pub fn input(mut self, bytes: impl Into<Vec<u8>>) -> Self {
         self.input = Some(Input(bytes.into()));
         self
+    }
+
+    /// Lets the kernel kill the program when the thread that has started it ends. Otherwise a crash
+    /// leaves it running without a timeout. The program's own children are not affected.
+    #[must_use]
+    pub fn die_with_parent(mut self, is_on: bool) -> Self {
+        self.dies_with_parent = is_on;
+        self
+    }
+
+    pub(super) fn dies_with_parent(&self) -> bool {
+        self.dies_with_parent
     }
 
     pub(super) fn input_bytes(&self) -> Option<&[u8]> {

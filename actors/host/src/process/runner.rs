@@ -144,8 +144,14 @@ fn build_os_command(command: &Command) -> Result<tokio::process::Command, Comman
     if !command.program().is_absolute() {
         return Err(CommandError::NotAbsolute { program: command.program().to_owned() });
     }
+    // Asking for the signal ourselves, between fork and exec, would need unsafe code.
+    let program =
+        if command.dies_with_parent() { Path::new("/usr/bin/setpriv") } else { command.program() };
     #[expect(clippy::disallowed_methods, reason = "the one place where programs are started")]
-    let mut os_command = tokio::process::Command::new(command.program());
+    let mut os_command = tokio::process::Command::new(program);
+    if command.dies_with_parent() {
+        os_command.args(["--pdeathsig", "KILL"]).arg(command.program());
+    }
     os_command
         .args(command.arguments())
         .env_clear()

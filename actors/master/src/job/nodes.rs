@@ -277,14 +277,17 @@ fn unreachable_facts(queries: &[FactQuery], reason: &str) -> Vec<Fact> {
 
 /// The node that gets a call which the plan has assigned to `planned`.
 ///
-/// Power control moves with the master role, so that the death of a master does not block a
-/// failover. A power cycle stays where it is, because it must not run twice.
+/// This master takes over the power control of one that is gone, so that a failover does not wait
+/// for it. A power cycle stays where it is, because it must not run twice.
 pub(super) fn select_callee(
     context: &MasterContext,
     planned: NodeUuid,
     call: &NodeCall,
 ) -> NodeUuid {
     let NodeCall::NodeOob(call) = call else { return planned };
+    if !is_disconnected(context, planned) {
+        return planned;
+    }
     let master = context.config.node;
     let is_about_master = context.state().node_names.get(&call.about) == Some(&master);
     match call.action {

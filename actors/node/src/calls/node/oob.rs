@@ -69,8 +69,11 @@ async fn run_helper(
         }
     };
     let attempted = format!("{action} of {} by its out-of-band helper", call.about);
-    let command =
-        Command::new(program).args([action.as_str(), call.about.as_str()]).timeout(timeout);
+    // The next master repeats a power-off, and a late one could hit the node after its return.
+    let command = Command::new(program)
+        .args([action.as_str(), call.about.as_str()])
+        .timeout(timeout)
+        .die_with_parent(action == OobAction::PowerOff);
     let output = env.programs.run(command).await;
     let output = output
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))?;
