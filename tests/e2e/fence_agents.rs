@@ -154,6 +154,8 @@ fn a_live_verify_asks_the_controller_at_once() {
     assert!(!verify_live().contains("ENODECONTROLLER"));
     fs::write(controller.dir.join("power"), "0").expect("written");
     assert!(verify_live().contains("reports it as off while it runs"));
+    // Fencing goes by the record that the plain command shows.
+    wait_for_finding(&cluster, "reports it as off while it runs");
 }
 
 /// An agent for a PDU whose outlets are files. Like fence_apc_snmp, it uses only the first plug of

@@ -146,6 +146,8 @@ pub(crate) struct MasterContext {
     /// The health checks from which incidents are derived.
     pub(crate) surveys: Arc<Surveys>,
     pub(crate) tasks: Arc<TaskOutcomes>,
+    /// The nodes whose management controllers must be checked at once.
+    pub(crate) controller_rechecks: Arc<Mutex<BTreeSet<NodeUuid>>>,
     /// The status of the master IP.
     pub(crate) master_ip: MasterIpHandle,
     /// Nodes that jobs should not wait for.

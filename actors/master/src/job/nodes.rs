@@ -19,6 +19,7 @@ use super::{JobActor, JobUpdate, NODE_REPLY_TIMEOUT};
 use crate::context::MasterContext;
 use crate::fan_out::join_limited;
 use crate::job::secrets;
+use crate::reconcilers::controllers::recheck_after_call;
 use crate::reconcilers::fencing::ping;
 
 /// How long to wait for a disconnected node that is down, offline or abandoned. A lower value
@@ -309,6 +310,11 @@ pub(super) async fn call_node(
 ) -> CallEnd {
     if let Err(fault) = secrets::unseal_call(&context, &mut message.call).await {
         return CallEnd::NotSent(fault);
+    }
+    if let NodeCall::NodeOob(call) = &message.call {
+        let end = send(context.clone(), node, message.clone(), trace).await;
+        recheck_after_call(&context, call, &end);
+        return end;
     }
     if message.call.class() != TimeoutClass::Long {
         return send(context, node, message, trace).await;

@@ -8,12 +8,15 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use gantry_engine::jobs::CallEnd;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
 use gantry_model::fence_agent::FenceAgent;
 use gantry_model::fencing::{ControllerProblem, FencingChange};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::Ping;
+use gantry_model::oob::{OobAction, OobAnswer};
+use gantry_model::rpc::calls::{CallWithAnswer as _, NodeOob};
 use gantry_model::rpc::facts::{Fact, FactQuery};
 use tokio::time::Instant;
 
@@ -50,7 +53,9 @@ impl Reconciler for ControllerChecker {
         let controlled = state.nodes.values().filter(|node| state.has_power_control(node));
         let agents: Agents =
             controlled.filter_map(|node| Some((node.uuid, state.fence_agent(node)?))).collect();
-        self.checked.retain(|node, (_, agent)| agents.get(node) == Some(agent));
+        let rechecks = std::mem::take(&mut *self.context.controller_rechecks.lock());
+        self.checked
+            .retain(|node, (_, agent)| agents.get(node) == Some(agent) && !rechecks.contains(node));
         let mut due = Vec::new();
         for node in state.nodes.values() {
             let Some(agent) = agents.get(&node.uuid) else {
@@ -77,6 +82,21 @@ impl Reconciler for ControllerChecker {
         for (node, agent) in due {
             self.checked.insert(node.uuid, (Instant::now(), agent.clone()));
         }
+    }
+}
+
+/// Has a controller checked again if a job's query, such as that of `verify --live`, may contradict
+/// the log. Otherwise it would stay in use after the operator was told that it is wrong.
+pub(crate) fn recheck_after_call(context: &MasterContext, call: &NodeOob, end: &CallEnd) {
+    let state = context.state();
+    let Some(node) = state.node_by_name(&call.about) else { return };
+    let is_on = match end {
+        CallEnd::Done(outcome) => NodeOob::answer(outcome) == Some(&OobAnswer::Powered(true)),
+        _ => false,
+    };
+    let is_confirmed = is_on && node.fencing.controller_problem.is_none();
+    if call.action == OobAction::PowerStatus && !is_confirmed {
+        context.controller_rechecks.lock().insert(node.uuid);
     }
 }
 

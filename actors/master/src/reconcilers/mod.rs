@@ -4,7 +4,7 @@
 //! because that actor owns them.
 
 pub(crate) mod archive;
-mod controllers;
+pub(crate) mod controllers;
 mod delivery;
 pub(crate) mod fencing;
 mod incidents;
