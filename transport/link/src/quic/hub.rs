@@ -271,6 +271,10 @@ impl Hub {
         }
         if let Some((code, message)) = self.recheck_credentials(&session.connection, &session.tls) {
             session.connection.close(code.number(), message.as_bytes());
+        } else if matches!(session.peer.role, Role::Candidate | Role::Node) {
+            // A handshake can outlast a renewal. The peer would then grant only the rights of the
+            // old certificate, which may be revoked, for as long as the connection lives.
+            self.close_if_certificate_is_old(&session);
         }
         self.tasks.spawn(watch_session(hub, cell, session));
     }

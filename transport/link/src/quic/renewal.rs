@@ -18,6 +18,7 @@ use super::close_code::CloseCode;
 use super::handshake::{certificate_info, peer_certificate};
 use super::hub::Hub;
 use super::link::{LinkIdentity, QuicLink};
+use super::session::Session;
 use super::tls::{Tls, TlsError, is_trusted};
 
 /// The close message for a peer whose certificate is revoked.
@@ -137,19 +138,24 @@ impl QuicLink {
 
     fn close_old_sessions(&self, is_affected: impl Fn(Role) -> bool) {
         let hub = self.hub();
-        let tls = hub.tls();
-        let current = tls.own_chain().first();
         for session in hub.all_cells().iter().filter_map(|cell| cell.session()) {
-            if is_affected(session.peer.role) && session.tls.own_chain().first() != current {
-                let reason = "reconnecting with a newer certificate";
-                tracing::debug!(peer = %session.peer.node, reason, "connection ended");
-                session.connection.close(CloseCode::Untrusted.number(), reason.as_bytes());
+            if is_affected(session.peer.role) {
+                hub.close_if_certificate_is_old(&session);
             }
         }
     }
 }
 
 impl Hub {
+    /// Closes a session on which this end presented another certificate than its current one.
+    pub(super) fn close_if_certificate_is_old(&self, session: &Session) {
+        if session.tls.own_chain().first() != self.tls().own_chain().first() {
+            let reason = "reconnecting with a newer certificate";
+            tracing::debug!(peer = %session.peer.node, reason, "connection ended");
+            session.connection.close(CloseCode::Untrusted.number(), reason.as_bytes());
+        }
+    }
+
     /// Remembers if a peer closed a connection because our certificate is revoked.
     pub(super) fn record_close(&self, cause: &ConnectionError) {
         if let ConnectionError::ApplicationClosed(close) = cause

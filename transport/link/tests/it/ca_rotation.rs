@@ -277,3 +277,19 @@ async fn handshake_that_spans_a_rotation_is_checked_against_the_new_ca() {
         assert_eq!((code, reason.contains("not accepted any more")), (UNTRUSTED_CODE, true));
     }
 }
+
+#[tokio::test]
+async fn handshake_that_spans_a_renewal_leaves_no_node_with_the_old_certificate() {
+    let fixture = QuicFixture::new();
+    let [own_id, peer_id] = [0, 1].map(QuicFixture::node_id);
+    let node = fixture.start_node(0, Recorder::new());
+    let endpoint = raw::client_endpoint(Some(&fixture.issue(Role::Node, peer_id)));
+    let connection = raw::connect(&endpoint, node.local_addr()).await;
+    let renewed = LinkIdentity::certified(fixture.issue(Role::Candidate, own_id));
+    node.renew(&renewed, now_unix_s()).expect("usable");
+    node.close_node_sessions_with_old_certificate();
+    let _answer = raw::send_hello(&connection, &RawFrame::hello(peer_id, new_boot())).await;
+    let (_, reason) =
+        timeout(TEST_TIMEOUT, raw::wait_for_close(&connection)).await.expect("closed");
+    assert!(reason.contains("newer certificate"), "{reason}");
+}
