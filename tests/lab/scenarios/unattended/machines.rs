@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::rounds::{Incident, make_master, rounds};
+use super::rounds::{FIND_GUEST, Incident, make_master, rounds};
 use super::site::{Method, Site};
 
 const DAEMON: &str = "-fx 'gantry daemon'";
@@ -39,7 +39,7 @@ fn reboot(site: &mut Site) {
     site.machines[victim].run("echo stopping >/tmp/system-state");
     stop_daemon(site, "TERM");
     let machine = &mut site.machines[victim];
-    machine.assert_fails("pgrep -f '^[^ ]*qemu.* -name web1'", "");
+    machine.assert_fails(FIND_GUEST, "");
     machine.assert_fails("grep -x active /sys/class/watchdog/watchdog0/state", "");
     machine.run("sync");
     machine.power_off();
@@ -53,6 +53,7 @@ fn run_rounds(method: Method) {
         let master = if round.strikes_master { site.primary } else { 2 };
         make_master(&site.machines[master], master);
         run_incident(&mut site, round.incident);
+        site.wait_for_guest_boot();
         site.wait_until_protected();
         round.assert_notified(|| site.messages());
     }
@@ -75,6 +76,7 @@ fn rounds_with_power_control() {
 #[ignore = "needs the lab"]
 fn restarts_and_short_outages_reset_no_machine() {
     let mut site = Site::build(Method::Watchdog);
+    let qemu = site.machines[0].run(FIND_GUEST);
     stop_daemon(&site, "KILL");
     site.machines[0].start_daemon();
     make_master(site.observer(), 2);
@@ -86,6 +88,7 @@ fn restarts_and_short_outages_reset_no_machine() {
     site.assert_nobody_is_fenced();
     site.machines[0].start_daemon();
     site.wait_until_protected();
+    site.machines[0].run(FIND_GUEST).assert_is(qemu.text());
 }
 
 /// Linux feeds the watchdog when it closes the files of a dead process.
@@ -95,6 +98,6 @@ fn a_daemon_that_dies_at_the_end_of_its_lease_is_still_fenced_in_time() {
     let mut site = Site::build(Method::Watchdog);
     make_master(site.observer(), 2);
     site.machines[0].run(&format!("pkill -STOP {DAEMON}; sleep 24; pkill -KILL {DAEMON}"));
-    site.machines[0].run("sleep 15; pgrep -f '^[^ ]*qemu.* -name web1'");
+    site.machines[0].run(&format!("sleep 15; {FIND_GUEST}"));
     site.wait_for_failover();
 }

@@ -8,7 +8,7 @@ use gantry_lab::{Container, Network, POLICY, Shell, poll};
 use tempfile::TempDir;
 
 use super::controller::{Controller, PASSWORD};
-use super::rounds::{RECEIVER, add_receiver};
+use super::rounds::{FIND_GUEST, RECEIVER, add_receiver};
 
 const PACKAGES: &str =
     "systemd dbus iproute2 procps qemu-system-x86 qemu-utils fence-agents ipmitool";
@@ -122,8 +122,7 @@ impl Rack {
 
     pub(super) fn wait_for_move(&mut self) {
         let has_guest = |index: &usize| {
-            *index != self.primary
-                && self.nodes[*index].try_run("pgrep -f '^[^ ]*qemu.* -name web1'").succeeded()
+            *index != self.primary && self.nodes[*index].try_run(FIND_GUEST).succeeded()
         };
         let hosts = poll(|| Vec::from_iter((0..3).filter(has_guest)), |hosts| !hosts.is_empty());
         assert_eq!(hosts.len(), 1, "the guest has moved to {hosts:?}");

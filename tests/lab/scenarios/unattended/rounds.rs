@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use gantry_lab::{Shell, number_from_env, poll};
 
+pub(super) const FIND_GUEST: &str = "pgrep -f '^[^ ]*qemu.* -name web1'";
+
 /// A web server for socat. It records each request durably, in the file `messages` beside itself.
 pub(super) const RECEIVER: &str = r#"#!/bin/bash
 while read -r name value && [ -n "$value" ]; do

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster, poll};
 
-use super::rounds::{RECEIVER, add_receiver};
+use super::rounds::{FIND_GUEST, RECEIVER, add_receiver};
 use crate::drbd::{IN_SYNC_PATTERN, STATE_COMMAND};
 
 /// Leaves a request for [`Site::serve_power_requests`], and waits until it is carried out.
@@ -68,6 +68,7 @@ impl Site {
         lab1.run("gantry cluster modify --auto-failover yes");
         add_receiver(lab1, "127.0.0.1");
         let site = Self { machines, method, primary: 0, n_boots: 1 };
+        site.wait_for_guest_boot();
         site.wait_until_protected();
         site
     }
@@ -77,10 +78,14 @@ impl Site {
         &self.machines[2]
     }
 
+    /// A restart of the daemon loses the console line that this waits for.
+    pub(super) fn wait_for_guest_boot(&self) {
+        self.observer().wait_for_guest_boot(self.n_boots);
+    }
+
     pub(super) fn wait_until_protected(&self) {
         let observer = self.observer();
         observer.wait_for("gantry cluster info", "^Voting nodes: lab1.*lab2.*lab3");
-        observer.wait_for_guest_boot(self.n_boots);
         self.machines[self.primary].wait_for(STATE_COMMAND, IN_SYNC_PATTERN);
         observer.wait_for("gantry instance list --no-headers -o disk_health", "^ok$");
         let column = format!("gantry node list --no-headers -o fencing lab{}", self.primary + 1);
@@ -94,7 +99,7 @@ impl Site {
         let has_moved = poll(
             || {
                 self.serve_power_requests();
-                self.machines[new].try_run("pgrep -f '^[^ ]*qemu.* -name web1'").succeeded()
+                self.machines[new].try_run(FIND_GUEST).succeeded()
             },
             |has_moved| *has_moved,
         );
