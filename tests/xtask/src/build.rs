@@ -11,9 +11,10 @@ const WEB_DIR: &str = "cli/web";
 /// Builds `gantry` as `cargo test --workspace` does, so that neither has to recompile a crate.
 ///
 /// Cargo selects features by the named packages, and only adds the features of dev-dependencies if
-/// it builds a test. The lab's test target is the smallest one.
+/// it builds a test. The lab's test target is the smallest one. Without xtask, only a macro would
+/// use anyhow, and cargo would build a second variant of it and of everything that uses that macro.
 pub(crate) fn build_program() -> Result<PathBuf> {
-    run_line("cargo build --locked --workspace --bin gantry --test scenarios")?;
+    run_line("cargo build --locked --workspace --bin gantry --bin xtask --test scenarios")?;
     Ok(target_dir().join("debug/gantry"))
 }
 
