@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use gantry_model::config::Instance;
 use gantry_model::config::drills::drill_copy_name;
-use gantry_model::ids::InstanceUuid;
+use gantry_model::fencing::AbsenceKind;
+use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::JobRecord;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceStartup, JobStatus, NewJob, OpCode, OpCommon, OpRequest};
@@ -23,6 +24,10 @@ use super::ClusterState;
 
 /// The source in the reason trail of the watcher's jobs, as in Ganeti.
 pub const WATCHER_SOURCE: &str = "gnt:watcher";
+
+/// A second source in the first restart after an orderly shutdown of the node. Earlier attempts no
+/// longer count from that job on.
+const AFTER_SHUTDOWN_SOURCE: &str = "gantry:watcher:after-shutdown";
 
 /// The priority of the watcher's jobs. It is high, so that they do not queue behind a job that
 /// waits for a whole node group.
@@ -67,6 +72,8 @@ pub struct Watcher {
     down_since: BTreeMap<InstanceUuid, Timestamp>,
     /// Instances that were already reported as abandoned.
     abandoned: BTreeSet<InstanceUuid>,
+    /// When each node last announced its shutdown. The log forgets that once the node is back.
+    shutdowns: BTreeMap<NodeUuid, Timestamp>,
 }
 
 impl Watcher {
@@ -78,6 +85,7 @@ impl Watcher {
         down: &BTreeSet<InstanceUuid>,
         now: Timestamp,
     ) -> Vec<WatcherEffect> {
+        self.note_shutdowns(state, now);
         self.down_since.retain(|id, _| down.contains(id));
         self.abandoned.retain(|id| down.contains(id));
         for id in down {
@@ -94,7 +102,8 @@ impl Watcher {
             return Vec::new();
         }
         let busy = busy_instances(state);
-        let restarts = restart_times(state);
+        let mut restarts = restart_times(state);
+        let after_shutdown = self.reset_after_shutdowns(state, &mut restarts);
         let awaited_rank = self.first_awaited_rank(state, &busy, &restarts, now);
         let mut effects = Vec::new();
         for instance in due.into_iter().filter(|instance| !busy.contains(&instance.name)) {
@@ -108,11 +117,43 @@ impl Watcher {
                 && may_start(attempts, now)
                 && awaited_rank.is_none_or(|rank| instance.settings.start.rank() <= rank)
             {
-                let job = Box::new(startup_job(state, instance, now));
+                let is_after_shutdown = after_shutdown.contains(&instance.uuid);
+                let job = Box::new(startup_job(state, instance, is_after_shutdown, now));
                 effects.push(WatcherEffect::Start { instance: instance.name.clone(), job });
             }
         }
         effects
+    }
+
+    fn note_shutdowns(&mut self, state: &ClusterState, now: Timestamp) {
+        for node in state.nodes.values() {
+            if let Some(absence) = node.fencing.absence
+                && absence.kind == AbsenceKind::Shutdown
+            {
+                self.shutdowns.insert(node.uuid, absence.since);
+            }
+        }
+        // After the clock was set back, every restart would count as the first.
+        self.shutdowns.retain(|_, at| *at <= now);
+    }
+
+    /// Forgets the restarts of the instances whose node has shut down since, and returns these
+    /// instances. Otherwise a few reboots in a row would look like a guest that keeps crashing.
+    fn reset_after_shutdowns(
+        &self,
+        state: &ClusterState,
+        restarts: &mut BTreeMap<InstanceName, Vec<Timestamp>>,
+    ) -> BTreeSet<InstanceUuid> {
+        let mut reset = BTreeSet::new();
+        for instance in self.down_since.keys().filter_map(|id| state.instances.get(id)) {
+            if let Some(shutdown) = self.shutdowns.get(&instance.primary)
+                && restarts.get(&instance.name).is_some_and(|ends| ends.last() < Some(shutdown))
+            {
+                restarts.remove(&instance.name);
+                reset.insert(instance.uuid);
+            }
+        }
+        reset
     }
 
     /// The lowest start order of the instances that are about to be restarted, are being restarted,
@@ -201,6 +242,15 @@ fn restart_times(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>>
     let mut ends: BTreeMap<InstanceName, Vec<Timestamp>> = BTreeMap::new();
     for job in state.jobs.values() {
         if let (Some(end), Some(name)) = (job.end, instance_started_by_watcher(job)) {
+            if job.ops[0]
+                .input
+                .common
+                .reason
+                .iter()
+                .any(|entry| entry.source == AFTER_SHUTDOWN_SOURCE)
+            {
+                ends.remove(name);
+            }
             ends.entry(name.clone()).or_default().push(end);
         } else if let Some(OpCode::InstanceStartup(op)) = job.ops.first().map(|op| &op.input.op)
             && job.status() == JobStatus::Success
@@ -243,14 +293,24 @@ fn may_start(attempts: &[Timestamp], now: Timestamp) -> bool {
     last.has_passed(Millis(RETRY_DELAY_INITIAL.0 << earlier.len().min(ATTEMPTS_MAX)), now)
 }
 
-fn startup_job(state: &ClusterState, instance: &Instance, now: Timestamp) -> NewJob {
+fn startup_job(
+    state: &ClusterState,
+    instance: &Instance,
+    is_after_shutdown: bool,
+    now: Timestamp,
+) -> NewJob {
     let node = state.name_of_node(instance.primary);
-    let reason = Reason {
-        source: WATCHER_SOURCE.to_owned(),
-        text: format!("should be running on {node}, but is not"),
+    let entry = |source: &str, text| Reason {
+        source: source.to_owned(),
+        text,
         at_ns: now.0.saturating_mul(1000),
     };
+    let mut reason =
+        vec![entry(WATCHER_SOURCE, format!("should be running on {node}, but is not"))];
+    if is_after_shutdown {
+        reason.push(entry(AFTER_SHUTDOWN_SOURCE, node));
+    }
     let op = InstanceStartup { if_wanted: true, ..InstanceStartup::new(instance.name.clone()) };
-    let common = OpCommon { priority: PRIORITY, reason: vec![reason], ..OpCommon::default() };
+    let common = OpCommon { priority: PRIORITY, reason, ..OpCommon::default() };
     NewJob { ops: vec![OpRequest { op: op.into(), common }] }
 }

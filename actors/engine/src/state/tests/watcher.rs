@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
+use gantry_model::fencing::{Absence, AbsenceKind, FencingChange};
 use gantry_model::ids::{InstanceUuid, JobId, RunEpoch};
 use gantry_model::opcodes::{InstanceShutdown, JobStatus, NewJob, OpRequest};
 use gantry_model::rpc::report::GuestState;
@@ -125,6 +126,30 @@ fn crashing_instance_is_restarted_with_backoff_and_then_abandoned() {
     assert_eq!(watcher.step(&log.state, &down(), log.now), [], "reported only once");
     // The guest has been up for a long time, so the earlier attempts no longer count.
     crash_guest(&mut log, 9);
+    assert!(start_job(poll_after_grace_period(&mut Watcher::default(), &mut log)).is_some());
+}
+
+#[test]
+fn orderly_reboots_of_the_node_do_not_count_as_crashes() {
+    let mut log = cluster();
+    let mut watcher = Watcher::default();
+    for epoch in 1..=ATTEMPTS_MAX as u64 + 1 {
+        wait(&mut log, 1);
+        let boot = gantry_wire::BootId(Default::default());
+        let absence = Absence { kind: AbsenceKind::Shutdown, boot, since: log.now };
+        for change in [FencingChange::Announce(absence), FencingChange::Return(absence)] {
+            log.apply_config(vec![ConfigDelta::Fencing { node: node_id(1), change }]);
+            assert_eq!(watcher.step(&log.state, &BTreeSet::new(), log.now), []);
+        }
+        crash_guest(&mut log, epoch);
+        let job = start_job(poll_after_grace_period(&mut watcher, &mut log)).expect("no delay");
+        let job = log.submit(job);
+        end_job(&mut log, job);
+    }
+    // A real crash is only the second attempt, even for a new master.
+    crash_guest(&mut log, 9);
+    assert_eq!(watcher.step(&log.state, &down(), log.now), []);
+    wait(&mut log, 60);
     assert!(start_job(poll_after_grace_period(&mut Watcher::default(), &mut log)).is_some());
 }
 
