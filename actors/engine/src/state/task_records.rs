@@ -27,7 +27,7 @@ pub const REPAIR_SOURCE: &str = "harep";
 /// Maximum length of a recorded reason. Every instance may have several; the job has the full text.
 const REASON_CHARS_MAX: usize = 300;
 
-fn has_source(op: &OpRequest, source: &str) -> bool {
+pub(super) fn has_source(op: &OpRequest, source: &str) -> bool {
     op.common.reason.iter().any(|reason| reason.source == source)
 }
 

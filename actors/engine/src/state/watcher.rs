@@ -21,6 +21,7 @@ use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;
+use super::task_records::has_source;
 
 /// The source in the reason trail of the watcher's jobs, as in Ganeti.
 pub const WATCHER_SOURCE: &str = "gnt:watcher";
@@ -242,13 +243,7 @@ fn restart_times(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>>
     let mut ends: BTreeMap<InstanceName, Vec<Timestamp>> = BTreeMap::new();
     for job in state.jobs.values() {
         if let (Some(end), Some(name)) = (job.end, instance_started_by_watcher(job)) {
-            if job.ops[0]
-                .input
-                .common
-                .reason
-                .iter()
-                .any(|entry| entry.source == AFTER_SHUTDOWN_SOURCE)
-            {
+            if has_source(&job.ops[0].input, AFTER_SHUTDOWN_SOURCE) {
                 ends.remove(name);
             }
             ends.entry(name.clone()).or_default().push(end);
@@ -266,12 +261,7 @@ fn restart_times(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>>
 fn instance_started_by_watcher(job: &JobRecord) -> Option<&InstanceName> {
     let first = &job.ops.first()?.input;
     let OpCode::InstanceStartup(op) = &first.op else { return None };
-    first
-        .common
-        .reason
-        .iter()
-        .any(|reason| reason.source == WATCHER_SOURCE)
-        .then_some(&op.instance_name)
+    has_source(first, WATCHER_SOURCE).then_some(&op.instance_name)
 }
 
 /// The most recent restarts in `ends` after which the instance did not stay up for
