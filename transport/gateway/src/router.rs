@@ -53,7 +53,7 @@ fn build_with<H: Handler<T, ()>, T: 'static>(handler_for: impl Fn(&'static Route
             SetResponseHeaderLayer::overriding(header::CACHE_CONTROL, cache_control),
             CatchPanicLayer::custom(respond_to_panic),
         ))
-        // Otherwise axum would wrap a handler in its layers anew for each request.
+        // Otherwise axum would rebuild the layers of a handler for each request.
         .with_state(())
 }
 

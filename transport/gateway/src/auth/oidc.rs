@@ -196,7 +196,7 @@ impl Oidc {
         let tokens = unless_rejected(request.request_async(&self.transport).await)?;
         let tokens = tokens.ok_or_else(|| invalid_token("the provider has refused the code"))?;
         let id_token = tokens.id_token().ok_or_else(|| invalid_token("it has no ID token"))?;
-        // The provider may have rotated its keys, and logins are rare enough to fetch them anew.
+        // The provider may have rotated its keys. Logins are rare, so each one fetches them.
         let client = self.client_for(self.discover().await?);
         let nonce = Nonce::new(derive_token(secret, "nonce"));
         let subject = validate_id_token(
