@@ -297,6 +297,7 @@ mod tests {
     fn a_message_with_a_credential_is_dropped_as_a_whole() {
         let agent = agent("fence_redfish", "password", "hun\"ter");
         let fault = describe_failure(&agent, &failure(1, "", "sent hun\"ter").into());
+        assert!(!fault.message.contains("hun"), "{}", fault.message);
         assert!(!fault.message.contains("sent"), "{}", fault.message);
     }
 
