@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use gantry_model::config::{DISK_PARAMETERS, Defaults, Instance, NodeGroup, NodeOverrides};
 use gantry_model::params::InheritedOverrides;
-use gantry_model::query::{Cell, FieldKind, TableCursor};
+use gantry_model::query::{Cell, FieldKind, TableCursor, unique_nice_key};
 use serde_json::{Value, json};
 
-use super::nice_sort::unique_nice_key;
 use super::page::{Row, Rows, last_key};
 use super::table::{
     Column, Columns, LiveData, Names, column, count, list, number, sorted_names, text,

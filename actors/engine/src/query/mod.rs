@@ -13,7 +13,6 @@ mod job;
 mod job_filter;
 mod lock;
 mod network;
-mod nice_sort;
 mod node;
 mod observed;
 mod page;
@@ -22,12 +21,12 @@ mod table;
 mod tags;
 
 pub use filter::{CompareAs, CompiledFilter, FilterField};
+pub use gantry_model::query::nice_key;
 pub use instance::{
     InstanceProblems, console_info, disconnected_instances, down_instances, instance_problems,
     instance_status,
 };
 pub use instances_by_node::InstancesByNode;
-pub use nice_sort::nice_key;
 pub use observed::{ObservedNode, ObservedState};
 pub use page::NAMED_ROWS_MAX;
 pub use status_changes::StatusChanges;

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use gantry_model::config::{Instance, Network};
-use gantry_model::query::{Cell, FieldKind, TableCursor};
+use gantry_model::query::{Cell, FieldKind, TableCursor, nice_key, unique_nice_key};
 use serde_json::json;
 
-use super::nice_sort::{nice_key, unique_nice_key};
 use super::page::{Row, Rows, last_key};
 use super::table::{Column, Columns, Names, column, count, list, number, sorted_names, text};
 use crate::state::{ClusterState, not_found_fault};

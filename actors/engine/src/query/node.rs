@@ -8,13 +8,12 @@ use std::sync::Arc;
 use gantry_model::config::{Instance, Node};
 use gantry_model::errors::FaultCode;
 use gantry_model::params::InheritedOverrides;
-use gantry_model::query::{Cell, DisplayedRole, FieldKind, TableCursor};
+use gantry_model::query::{Cell, DisplayedRole, FieldKind, TableCursor, unique_nice_key};
 use gantry_model::rpc::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
 
 use super::instances_by_node::NodeInstances;
-use super::nice_sort::unique_nice_key;
 use super::observed::ObservedNode;
 use super::page::{Row, Rows, last_key};
 use super::table::{

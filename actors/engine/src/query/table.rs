@@ -11,12 +11,11 @@ use gantry_model::messages::{ClusterInfo, Fields};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{
     Cell, FieldDef, FieldKind, Filter, FilterValue, QUERY_FIELDS_MAX, QUERY_NAMES_MAX, Resource,
-    Table, TableCursor,
+    Table, TableCursor, nice_key,
 };
 
 use super::filter::{CompareAs, CompiledFilter, FilterField};
 use super::instances_by_node::InstancesByNode;
-use super::nice_sort::nice_key;
 use super::observed::ObservedState;
 use super::page::{Page, Row, Rows};
 use super::{cluster, group, instance, job, job_filter, lock, network, node};

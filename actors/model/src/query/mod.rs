@@ -2,6 +2,7 @@
 
 mod enums;
 mod filter;
+mod nice_sort;
 mod pattern;
 
 pub use enums::{DiskHealth, DisplayedRole, InstanceStatus};
@@ -9,6 +10,7 @@ pub use filter::{
     Comparison, FILTER_DEPTH_MAX, FILTER_NODES_MAX, FILTER_PATTERNS_MAX, FILTER_TEXT_BYTES_MAX,
     Filter, FilterLimit, FilterValue,
 };
+pub use nice_sort::{nice_key, unique_nice_key};
 pub use pattern::{
     PATTERN_BYTES_MAX, PATTERN_DEPTH_MAX, PATTERN_MEMORY_BYTES_MAX, Pattern, PatternError,
 };

@@ -21,12 +21,11 @@ use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::{Disk, Instance};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::query::{InstanceStatus, TableCursor};
+use gantry_model::query::{InstanceStatus, TableCursor, unique_nice_key};
 
 pub use self::health::disconnected_instances;
 pub use self::status::console_info;
 use super::instances_by_node::InstancesByNode;
-use super::nice_sort::unique_nice_key;
 use super::observed::ObservedState;
 use super::page::{Row, Rows, last_key};
 use super::table::{Columns, LiveData, Names};

@@ -23,7 +23,8 @@ pub fn nice_key(name: &str) -> Vec<(String, u64)> {
 }
 
 /// Like [`nice_key`], but unique per name, so that `web1` and `web01` are not equal.
-pub(super) fn unique_nice_key(name: &str) -> (Vec<(String, u64)>, &str) {
+#[must_use]
+pub fn unique_nice_key(name: &str) -> (Vec<(String, u64)>, &str) {
     (nice_key(name), name)
 }
 
