@@ -89,6 +89,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<MasterFailover>(&to),
         entry::<PauseWatcher>(&to),
         entry::<ChangeQueue>(&to),
+        entry::<gantry_model::messages::QueryChangedInstances>(&to),
         entry::<TokenIssue>(&to),
         entry::<ExportState>(&to),
         entry::<Join>(&to),

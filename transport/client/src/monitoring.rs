@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
-    ChangeStamp, NodeUsage, QueryStamp, QueryUsage, QueryUsageHistory, UsagePoint, cluster_path,
+    ChangeCursor, ChangeStamp, ChangedInstances, NodeUsage, QueryChangedInstances, QueryStamp,
+    QueryUsage, QueryUsageHistory, UsagePoint, cluster_path,
 };
 use gantry_model::rpc::calls::node_path;
 
@@ -16,6 +17,17 @@ use crate::client::{Client, flatten_reply};
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
+    /// Returns the instances that have changed since the answer with this cursor.
+    ///
+    /// # Errors
+    /// [`ClientError::GaveUp`] if there is no reply.
+    pub async fn query_changed_instances(
+        &self,
+        since: Option<ChangeCursor>,
+    ) -> Result<ChangedInstances, ClientError> {
+        self.read(&cluster_path(), &QueryChangedInstances { since }).await
+    }
+
     /// Returns a value that changes whenever a table may have changed. It is very cheap to poll.
     ///
     /// # Errors

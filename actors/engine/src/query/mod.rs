@@ -4,6 +4,7 @@
 //! requested columns. To add a column, add one entry to the table of its resource. Column widths,
 //! units and headers on a terminal are left to the CLI.
 
+mod changed_rows;
 mod cluster;
 mod filter;
 mod group;
@@ -20,6 +21,7 @@ mod status_changes;
 mod table;
 mod tags;
 
+pub use changed_rows::{TableSources, changed_rows};
 pub use filter::{CompareAs, CompiledFilter, FilterField};
 pub use gantry_model::query::nice_key;
 pub use instance::{

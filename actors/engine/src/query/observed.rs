@@ -58,6 +58,12 @@ impl ObservedState {
         self.is_historical
     }
 
+    /// Whether anything differs that is not part of an [`ObservedNode`].
+    pub(super) fn differs_beyond_nodes(&self, other: &Self) -> bool {
+        self.expects_reports != other.expects_reports
+            || self.local_overrides != other.local_overrides
+    }
+
     /// Sets whether nodes may still send their first report. After that, silent nodes are down.
     pub fn expect_reports(&mut self, expected: bool) {
         self.expects_reports = expected;

@@ -8,6 +8,7 @@
 pub(crate) mod archive;
 mod backup_rounds;
 mod certificates;
+mod changed_instances;
 mod events;
 mod export;
 mod failover;
@@ -73,6 +74,7 @@ pub(crate) struct ClusterActor {
     observed: Arc<ObservedState>,
     /// Counts changes of the observed state, except for new node measurements.
     observed_version: u64,
+    baselines: changed_instances::Baselines,
     query_pool: QueryPool,
     /// When this actor started to collect reports.
     started_at: Instant,
@@ -114,6 +116,7 @@ impl ClusterActor {
             locks,
             observed: Arc::default(),
             observed_version: 0,
+            baselines: changed_instances::Baselines::new(),
             query_pool: QueryPool::default(),
             started_at,
             status_changes: StatusChanges::default(),
@@ -307,6 +310,7 @@ impl Actor for ClusterActor {
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()
             .on::<ChangeQueue>()
+            .on::<gantry_model::messages::QueryChangedInstances>()
             .on::<QueryClusterInventory>()
             .on::<HandOver>()
             .on::<Merge>()

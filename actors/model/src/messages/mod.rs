@@ -53,7 +53,8 @@ pub use merge::{
     QueryClusterInventory, is_merge_tag,
 };
 pub use monitoring::{
-    ChangeStamp, NodeUsage, Period, QueryStamp, QueryThisNode, QueryUsage, QueryUsageHistory,
+    ChangeCursor, ChangeStamp, ChangedInstances, ChangedRows, NodeUsage, Period,
+    QueryChangedInstances, QueryStamp, QueryThisNode, QueryUsage, QueryUsageHistory,
     QueryVolumeDetails, Usage, UsagePoint,
 };
 pub use node::{

@@ -23,6 +23,33 @@ pub struct ChangeStamp {
     pub reports: u64,
 }
 
+/// Asks which rows of the instance table have changed since an earlier answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryChangedInstances {
+    /// The cursor of that answer. It can be used once.
+    pub since: Option<ChangeCursor>,
+}
+
+/// Identifies an answer to [`QueryChangedInstances`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeCursor(pub uuid::Uuid);
+
+/// The answer to [`QueryChangedInstances`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangedInstances {
+    pub cursor: ChangeCursor,
+    /// `None` if any row may have changed, or if the master does not know the cursor.
+    pub rows: Option<ChangedRows>,
+}
+
+/// The rows that a copy of the instance table must read again or drop.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangedRows {
+    /// It includes new instances, and may include some that have not changed.
+    pub changed: Vec<InstanceUuid>,
+    pub removed: Vec<InstanceUuid>,
+}
+
 /// Asks a node for its last measurement. It measures every 30 seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryUsage {}
@@ -96,6 +123,8 @@ pub struct QueryVolumeDetails {}
 
 super::messages! {
     QueryStamp = "cluster.query-stamp", Read, Result<ChangeStamp, Fault>;
+    QueryChangedInstances = "cluster.query-changed-instances", Read,
+        Result<ChangedInstances, Fault>;
     QueryUsage = "node.query-usage", Read, Result<NodeUsage, Fault>;
     QueryUsageHistory = "node.query-usage-history", Read, Result<Vec<UsagePoint>, Fault>;
     QueryThisNode = "local.query-node", ReadLocal, Result<(NodeUuid, NodeName), Fault>;
