@@ -33,6 +33,7 @@ mod monitoring;
 mod notifications;
 mod operation;
 mod quic;
+mod repositories;
 mod retry;
 mod revocations;
 mod shell;

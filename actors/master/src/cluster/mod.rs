@@ -26,6 +26,7 @@ mod query_pool;
 mod queue;
 mod replicas;
 mod reports;
+mod repositories;
 mod sealing;
 mod submit;
 mod transitions;
@@ -310,6 +311,8 @@ impl Actor for ClusterActor {
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()
             .on::<ChangeQueue>()
+            .on::<gantry_model::messages::QueryBackupResults>()
+            .on::<gantry_model::messages::QueryRepositories>()
             .on::<gantry_model::messages::QueryChangedInstances>()
             .on::<QueryClusterInventory>()
             .on::<HandOver>()

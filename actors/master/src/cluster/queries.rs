@@ -287,7 +287,7 @@ fn with_live_status(job: &JobRecord, status: JobStatus) -> JobRecord {
 
 impl ClusterActor {
     /// Awaits `fetch`, runs `answer` on its result on the query pool, and sends the reply.
-    fn answer_on_pool<F: Send + 'static, T: Send + 'static>(
+    pub(super) fn answer_on_pool<F: Send + 'static, T: Send + 'static>(
         &self,
         name: &'static str,
         fetch: impl Future<Output = Result<F, Fault>> + 'static,

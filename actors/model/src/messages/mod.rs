@@ -14,6 +14,7 @@ mod monitoring;
 mod node;
 mod notifications;
 mod replicas;
+mod repositories;
 mod shell;
 mod trust;
 mod wait_reason;
@@ -67,6 +68,7 @@ pub use notifications::{
     DELIVERY_TIMEOUT, NotificationStatus, QueryNotifications, ReceiverStatus, TestReceiver,
 };
 pub use replicas::{ReplicaReportAck, ReplicaVerdict, ReportReplicas};
+pub use repositories::{QueryBackupResults, QueryRepositories};
 pub use shell::{FILE_CHUNK_BYTES, PutFile, RunOnce, RunProgress, RunShell, RunState};
 pub use trust::{
     CertificateIssue, CertificateIssued, CertificateKind, CertificateRenew, CertificateRevoke,
