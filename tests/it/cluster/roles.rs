@@ -89,6 +89,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<MasterFailover>(&to),
         entry::<PauseWatcher>(&to),
         entry::<ChangeQueue>(&to),
+        entry::<gantry_model::messages::QuerySubmission>(&to),
         entry::<gantry_model::messages::QueryBackupResults>(&to),
         entry::<gantry_model::messages::QueryRepositories>(&to),
         entry::<gantry_model::messages::QueryChangedInstances>(&to),

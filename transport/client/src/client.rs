@@ -14,8 +14,9 @@ use gantry_model::messages::{
     CancelOutcome, ChangeJobPriority, ChangeQueue, ClusterInfo, ConsoleChunk, ExportState, Fields,
     FlightRow, FoundTag, JOB_RECORDS_MAX, LinkTable, MASTER_FAILOVER_TIMEOUT, MasterFailover,
     PauseWatcher, PlanJob, PriorityOutcome, QueryActorTree, QueryCluster, QueryFields, QueryFlight,
-    QueryJobs, QueryLinks, QueryLocks, QueryTable, ReadConsole, SearchTags, StateChunk, SubmitJobs,
-    TokenIssue, TokenIssued, WriteConsole, cluster_path, inspector_path, locks_path,
+    QueryJobs, QueryLinks, QueryLocks, QuerySubmission, QueryTable, ReadConsole, SearchTags,
+    StateChunk, SubmitJobs, TokenIssue, TokenIssued, WriteConsole, cluster_path, inspector_path,
+    locks_path,
 };
 use gantry_model::opcodes::NewJob;
 use gantry_model::query::{Pattern, Resource, Table};
@@ -506,6 +507,15 @@ impl Client {
         self.ask(&cluster_path(), &PauseWatcher { pause }, READ_TIMEOUT)
             .await
             .and_then(flatten_reply)
+    }
+
+    /// Returns the jobs that were already submitted with this client's next request id. There can
+    /// only be any if [`Client::with_request_ids`] repeats the ids of an earlier client.
+    ///
+    /// # Errors
+    /// [`ClientError::GaveUp`] if there is no reply.
+    pub async fn find_earlier_submission(&self) -> Result<Vec<JobId>, ClientError> {
+        self.read(&cluster_path(), &QuerySubmission { request: self.next_request_id() }).await
     }
 
     /// Drains or undrains the queue, or changes a job filter.

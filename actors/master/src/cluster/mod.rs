@@ -311,6 +311,7 @@ impl Actor for ClusterActor {
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()
             .on::<ChangeQueue>()
+            .on::<gantry_model::messages::QuerySubmission>()
             .on::<gantry_model::messages::QueryBackupResults>()
             .on::<gantry_model::messages::QueryRepositories>()
             .on::<gantry_model::messages::QueryChangedInstances>()

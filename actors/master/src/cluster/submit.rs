@@ -11,7 +11,7 @@ use std::time::Duration;
 use gantry_engine::state::{Applied, ClusterState, Command, LevelTooLow};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::messages::SubmitJobs;
+use gantry_model::messages::{QuerySubmission, SubmitJobs};
 use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpCode, PRIORITIES_SUBMITTED};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_wire::{RequestId, TraceId};
@@ -59,6 +59,24 @@ impl Handler<SubmitJobs> for ClusterActor {
                     .collect()
             }));
         });
+    }
+}
+
+impl Handler<QuerySubmission> for ClusterActor {
+    fn handle(
+        &mut self,
+        message: QuerySubmission,
+        reply: Reply<Result<Vec<JobId>, Fault>>,
+        _: &mut Context<Self>,
+    ) {
+        reply.send(self.context.verified_state().map(|state| {
+            let is_acknowledged = |id: &&JobId| {
+                !self.reported_as_failed.contains(id)
+                    && state.jobs.get(id).is_none_or(|job| job.acknowledged)
+            };
+            let jobs = state.requests.get(&message.request).map_or(&[][..], |jobs| jobs);
+            jobs.iter().filter(is_acknowledged).copied().collect()
+        }));
     }
 }
 

@@ -35,6 +35,12 @@ pub struct SubmitJobs {
     pub ignores_drain: bool,
 }
 
+/// Asks for the acknowledged jobs of an earlier [`SubmitJobs`]; there are none if it is unknown.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuerySubmission {
+    pub request: RequestId,
+}
+
 /// Asks what a job would do, without submitting it or taking locks. Fails if the job would be
 /// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -531,6 +537,7 @@ super::messages! {
     QueryHealth = "cluster.query-health", Read, Result<crate::verify::VerifyReport, Fault>;
     SearchTags = "cluster.search-tags", Read, Result<Vec<FoundTag>, Fault>;
     PauseWatcher = "cluster.pause-watcher", Operate, Result<Option<Timestamp>, Fault>;
+    QuerySubmission = "cluster.query-submission", Operate, Result<Vec<JobId>, Fault>;
     ChangeQueue = "cluster.change-queue", Operate, Result<(), Fault>;
     MasterFailover = "cluster.master-failover", Operate, Result<(), Fault>;
     TokenIssue = "cluster.token-issue", Operate, Result<TokenIssued, Fault>;

@@ -29,8 +29,8 @@ pub use cluster::{
     ChangeJobPriority, ChangeQueue, ClusterInfo, ExportState, Fields, FoundTag, JOB_RECORDS_MAX,
     JOB_WAIT_MAX, JobChange, JobControlChanged, Join, JoinReply, MASTER_FAILOVER_TIMEOUT,
     MasterFailover, MasterIpStatus, PauseWatcher, PlanJob, PriorityOutcome, QueryCluster,
-    QueryFields, QueryHealth, QueryJobs, QueryTable, RaftMembers, Report, ReportAck, SearchTags,
-    StateChunk, SubmitJobs, TokenIssue, TokenIssued, Versions, WaitJob,
+    QueryFields, QueryHealth, QueryJobs, QuerySubmission, QueryTable, RaftMembers, Report,
+    ReportAck, SearchTags, StateChunk, SubmitJobs, TokenIssue, TokenIssued, Versions, WaitJob,
 };
 pub use display::{ConnectDisplay, DisplayConnection, ReadDisplay, WriteDisplay};
 pub use events::{
