@@ -201,6 +201,7 @@ fn machine_messages(cluster: &SimCluster) -> Vec<MessageEntry> {
         entry::<RunOnce>(&node),
         entry::<SelfFence>(&node),
         entry::<PutFile>(&node),
+        entry::<gantry_model::messages::UploadImage>(&node),
     ]
 }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::{FILE_CHUNK_BYTES, PutFile, RunOnce, RunProgress, RunShell};
+use gantry_model::messages::{
+    FILE_CHUNK_BYTES, PutFile, RunOnce, RunProgress, RunShell, UploadImage,
+};
 use gantry_model::rpc::calls::{ProgramResult, node_path};
 use uuid::Uuid;
 
@@ -41,6 +43,19 @@ impl Client {
         request: &RunOnce,
     ) -> Result<RunProgress, ClientError> {
         self.ask(&node_path(node), request, REPLY_TIMEOUT).await.and_then(flatten_reply)
+    }
+
+    /// Sends one step of the upload of an image to a node.
+    ///
+    /// # Errors
+    /// [`ClientError::Fault`] if the node cannot store it, and [`ClientError::Ask`] if there is no
+    /// reply. The upload must then begin again.
+    pub async fn upload_image(
+        &self,
+        node: NodeUuid,
+        step: &UploadImage,
+    ) -> Result<(), ClientError> {
+        self.ask(&node_path(node), step, REPLY_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Creates or replaces a file on a node atomically.

@@ -117,6 +117,18 @@ pub fn is_download(location: &str) -> bool {
     ["https://", "http://"].iter().any(|scheme| location.starts_with(scheme))
 }
 
+/// The source of an image whose file a client has sent to the node.
+#[must_use]
+pub fn upload_location(upload: uuid::Uuid) -> String {
+    format!("upload:{upload}")
+}
+
+/// The inverse of [`upload_location`].
+#[must_use]
+pub fn upload_of(location: &str) -> Option<uuid::Uuid> {
+    location.strip_prefix("upload:")?.parse().ok()
+}
+
 /// Why the path or URL of an image is invalid. Each message completes the sentence "it must be".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageLocationError {

@@ -17,6 +17,7 @@ mod replicas;
 mod repositories;
 mod shell;
 mod trust;
+mod upload;
 mod wait_reason;
 mod workflows;
 
@@ -75,6 +76,7 @@ pub use trust::{
     CertificateRow, ClusterKeyFetch, ClusterKeyReply, OperatorCertificate, QueryCertificates,
     QueryRevocationList, QueryTrust, TrustView,
 };
+pub use upload::{UploadImage, UploadStep};
 pub use wait_reason::WaitReason;
 pub use workflows::{
     ContinueWorkflow, ControlWorkflow, ListWorkflows, PreviewWorkflow, QueryWorkflow,

@@ -190,6 +190,7 @@ impl Actor for NodeActor {
             .on::<PingOthers>()
             .on::<RelayRenewal>()
             .on::<PutFile>()
+            .on::<gantry_model::messages::UploadImage>()
     }
 
     fn started(&mut self, ctx: &mut Context<Self>) {

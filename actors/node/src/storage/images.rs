@@ -50,6 +50,15 @@ impl ImageFiles {
         File::options().read(true).write(true).create_new(true).mode(0o600).open(self.path(part))
     }
 
+    /// Makes an uploaded file a part of this image, unless an earlier attempt has done so.
+    pub(crate) fn take_upload(&self, upload: uuid::Uuid, part: &str) -> io::Result<()> {
+        if self.path(part).try_exists()? {
+            return Ok(());
+        }
+        let uploaded = Self { dir: self.dir.clone(), image: ImageUuid(upload) };
+        durable::rename(&uploaded.path(super::uploads::UPLOAD), &self.path(part))
+    }
+
     /// Fails if the directory's file system is nearly full.
     pub(crate) fn check_reserve(&self) -> io::Result<()> {
         let Ok(dir) = File::open(&self.dir) else { return Ok(()) };

@@ -4,3 +4,4 @@ pub(crate) mod disk_links;
 pub(crate) mod exports;
 pub(crate) mod images;
 pub(crate) mod replicas;
+pub(crate) mod uploads;

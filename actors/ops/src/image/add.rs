@@ -3,7 +3,9 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
-use gantry_model::config::images::{ImageKind, ImageSource, is_checksum, is_download, strip_query};
+use gantry_model::config::images::{
+    ImageKind, ImageSource, is_checksum, is_download, strip_query, upload_of,
+};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
@@ -44,7 +46,7 @@ fn target_node<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, F
 fn image_query(op: &ImageAdd) -> Option<TypedQuery<MiB>> {
     let has_proof = op.checksum.is_some() || op.checksums.is_some() || op.signature.is_some();
     let is_compressed = [".gz", ".xz", ".zst"].iter().any(|suffix| op.source.ends_with(suffix));
-    (!has_proof && !is_compressed && !is_download(&op.source))
+    (!has_proof && !is_compressed && op.source.starts_with('/'))
         .then(|| TypedQuery::image(&op.source))
 }
 
@@ -52,7 +54,9 @@ impl LogicalUnit for ImageAdd {
     type Plan = (NewImage, NodeName, Distribution);
 
     fn check_arguments(&self) -> Result<(), Fault> {
-        check_source_field("source", &self.source)?;
+        if upload_of(&self.source).is_none() {
+            check_source_field("source", &self.source)?;
+        }
         if let Some(checksums) = &self.checksums {
             check_source_field("checksums", checksums)?;
         }

@@ -11,13 +11,14 @@ use std::sync::Arc;
 
 use gantry_host::fs::durable;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::{PutFile, RunShell};
+use gantry_model::messages::{PutFile, RunShell, UploadImage};
 use gantry_model::rpc::calls::ProgramResult;
 use gantry_runtime::{Context, Handler, Reply};
 
 use crate::actors::NodeActor;
 use crate::env::pool_fault;
 use crate::shell::run;
+use crate::storage::uploads;
 
 impl Handler<RunShell> for NodeActor {
     fn handle(
@@ -44,6 +45,27 @@ impl Handler<PutFile> for NodeActor {
             let written = written.map_err(|error| pool_fault(&error, &attempted))?;
             written
                 .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))
+        };
+        ctx.spawn_then(writing, |_, written, _| reply.send(written));
+    }
+}
+
+impl Handler<UploadImage> for NodeActor {
+    fn handle(
+        &mut self,
+        message: UploadImage,
+        reply: Reply<Result<(), Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        const ATTEMPTED: &str = "store the upload";
+        let env = Arc::clone(&self.env);
+        let state_dir = env.state_dir.clone();
+        let writing = async move {
+            let write = move || uploads::execute(&state_dir, &message);
+            let written = env.run_on_disk_pool(ATTEMPTED, write).await;
+            let written = written.map_err(|error| pool_fault(&error, ATTEMPTED))?;
+            written
+                .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, ATTEMPTED, &error))
         };
         ctx.spawn_then(writing, |_, written, _| reply.send(written));
     }

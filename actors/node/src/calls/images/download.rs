@@ -9,7 +9,7 @@ use std::time::Duration;
 use gantry_host::{BulkWriter, Command, CommandError, ImagePaths};
 use gantry_http::reqwest::Client;
 use gantry_http::{Download, DownloadLimits, DownloadProgress, DownloadSink, RequestError, Trust};
-use gantry_model::config::images::{ImageSource, file_name, is_download};
+use gantry_model::config::images::{ImageSource, file_name, is_download, upload_of};
 use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_storage::{Content, find_checksum, verify_checksum};
@@ -178,7 +178,9 @@ fn locate(
     part: &str,
     allowed: &ImagePaths,
 ) -> io::Result<PathBuf> {
-    if !is_download(location) {
+    if let Some(upload) = upload_of(location) {
+        files.take_upload(upload, part)?;
+    } else if !is_download(location) {
         let file = open_allowed(Path::new(location), allowed)?;
         BulkWriter::sparse(&files.create(part)?).copy(&file, file.metadata()?.len())?;
     }
