@@ -36,6 +36,7 @@ mod quic;
 mod repositories;
 mod retry;
 mod revocations;
+mod scenario;
 mod shell;
 mod transport;
 mod view;

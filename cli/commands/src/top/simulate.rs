@@ -2,17 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::output::table::{Column, format_table};
 use gantry_framework::target_nodes::NodesArgs;
 use gantry_htools::wait_for_node_reports;
-use gantry_model::forecast::{Forecast, Obstacle, Scenario, StoppedInstance};
+use gantry_model::forecast::{Forecast, Obstacle, StoppedInstance};
 use gantry_model::names::{GroupName, InstanceName, NodeName, join_names};
-use gantry_model::query::{DiskHealth, InstanceStatus, Resource};
-use gantry_model::units::{MiB, Millis};
-use serde::Deserialize;
+use gantry_model::units::Millis;
 use serde_json::json;
 
 /// Show what would happen if nodes failed now
@@ -34,67 +31,21 @@ pub(crate) struct Args {
     node_group: Option<GroupName>,
 }
 
-#[derive(Deserialize)]
-struct NodeMemory {
-    name: NodeName,
-    offline: bool,
-    /// `None` if the node is offline or does not answer.
-    #[serde(rename = "mfree")]
-    free: Option<MiB>,
-}
-
-impl View for NodeMemory {
-    const RESOURCE: Resource = Resource::Node;
-}
-
-#[derive(Deserialize)]
-struct InstanceHealth {
-    name: InstanceName,
-    disk_health: Option<DiskHealth>,
-    status: Option<InstanceStatus>,
-}
-
-impl View for InstanceHealth {
-    const RESOURCE: Resource = Resource::Instance;
-}
-
-impl InstanceHealth {
-    fn secondary_lacks_data(&self) -> bool {
-        use DiskHealth::{Disconnected, SecondaryFailed, StandAlone, Syncing};
-        matches!(self.disk_health, Some(SecondaryFailed | Disconnected | StandAlone | Syncing))
-    }
-}
-
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let selected =
         NodesArgs { nodes: args.nodes, node_group: args.node_group }.resolve(ctx).await?;
-    let mut failing: BTreeSet<NodeName> = selected.into_iter().map(|node| node.name).collect();
+    let selected: BTreeSet<NodeName> = selected.into_iter().map(|node| node.name).collect();
     let client = ctx.client().await?;
-    let mut free_memory = BTreeMap::new();
     wait_for_node_reports(ctx, &client).await?;
-    for NodeMemory { name, offline, free } in client.list::<NodeMemory>(&[]).await? {
-        if let Some(free) = free {
-            free_memory.insert(name, free);
-        } else if !offline && failing.insert(name.clone()) {
-            ctx.warn(&format!("Note: {name} does not answer, so it counts as failed too"))?;
-        }
+    let scenario = client.query_scenario(selected.clone()).await?;
+    let failing = scenario.failing.clone();
+    for name in failing.difference(&selected) {
+        ctx.warn(&format!("Note: {name} does not answer, so it counts as failed too"))?;
     }
-    let mut degraded = BTreeSet::new();
-    let mut user_down = BTreeSet::new();
-    for instance in client.list::<InstanceHealth>(&[]).await? {
-        if instance.secondary_lacks_data() {
-            degraded.insert(instance.name.clone());
-        }
-        if instance.status == Some(InstanceStatus::UserDown) {
-            user_down.insert(instance.name);
-        }
-    }
-    let state = client.export_state().await?;
     let machine = ctx.machine.clone();
     if ctx.io.stderr_is_terminal {
         ctx.show_status("Simulating ...")?;
     }
-    let scenario = Scenario { state, failing: failing.clone(), free_memory, degraded, user_down };
     let forecast = machine.forecast(scenario).await?;
     if ctx.json() {
         ctx.set_document(json!({ "failing": failing, "forecast": forecast }));
