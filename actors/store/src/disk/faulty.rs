@@ -358,7 +358,10 @@ impl FlushedFile {
     pub(super) fn set_len(&mut self, len: u64) -> io::Result<()> {
         match self {
             Self::Memory(bytes) => {
-                bytes.resize(usize::try_from(len).map_err(io::Error::other)?, 0);
+                let len = usize::try_from(len).map_err(io::Error::other)?;
+                // In a debug build, `resize` would take 6 % of the time of simulated clusters.
+                bytes.truncate(len);
+                bytes.extend_from_slice(&vec![0; len - bytes.len()]);
                 Ok(())
             }
             Self::File(file) => file.set_len(len),
