@@ -37,8 +37,11 @@ const STACK_BYTES: usize = 32 << 20;
 pub async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError> {
     let (result_tx, result_rx) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
-    let run =
-        move || drop(result_tx.send(gantry_runtime::simulate(Box::pin(run_scenario(&scenario)))));
+    let run = move || {
+        // In a gateway's log, the simulated power cuts and elections would look real.
+        let _silenced = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::new());
+        drop(result_tx.send(gantry_runtime::simulate(Box::pin(run_scenario(&scenario)))));
+    };
     thread.spawn(run).map_err(DaemonError::context("start a thread"))?;
     result_rx.await.map_err(DaemonError::context("the simulation has crashed"))?
 }
