@@ -48,7 +48,8 @@ pub(crate) enum Step {
 }
 
 /// These steps have no timeouts, so they run at idle priority alongside the tests.
-const BACKGROUND_STEPS: [Step; 3] = [Step::LabImages, Step::Docs, Step::Proof];
+const BACKGROUND_STEPS: [Step; 5] =
+    [Step::LabImages, Step::Proof, Step::Web, Step::Clippy, Step::Docs];
 
 /// Runs all steps in the order of their declaration, except those of [`BACKGROUND_STEPS`].
 pub(crate) fn run_all() -> Result<()> {
@@ -99,16 +100,11 @@ impl Step {
     fn run(self) -> Result<()> {
         match self {
             Self::Format => run_line("cargo fmt --all --check"),
-            Self::Clippy => {
-                run_line("cargo clippy --locked --workspace --all-targets --quiet -- -D warnings")
-            }
+            Self::Clippy => run(lint("clippy --all-targets").args(["--", "-D", "warnings"])),
             Self::Shellcheck => run_shellcheck(),
             Self::Deny => run_line("cargo deny --locked --workspace check licenses bans sources"),
             Self::Web => build::check_web(),
-            Self::Docs => {
-                let mut rustdoc = command_line("cargo doc --locked --workspace --no-deps --quiet");
-                run(rustdoc.env("RUSTDOCFLAGS", "-D warnings"))
-            }
+            Self::Docs => run(lint("doc --no-deps").env("RUSTDOCFLAGS", "-D warnings")),
             Self::Demo => run(command_line("timeout 300").arg(build::build_program()?).arg("demo")),
             Self::Build => build::build_tests(),
             Self::Tests => run_tests("cargo test --workspace"),
@@ -127,6 +123,13 @@ impl Step {
             Self::Package => build::build_package(&build::build_program()?),
         }
     }
+}
+
+/// Lints have their own build directory. Otherwise the tests would wait for cargo's lock on it.
+fn lint(words: &str) -> std::process::Command {
+    let mut cargo = command_line(&format!("cargo {words} --locked --workspace --quiet"));
+    cargo.arg("--target-dir").arg(target_dir().join("lint"));
+    cargo
 }
 
 fn run_shellcheck() -> Result<()> {
