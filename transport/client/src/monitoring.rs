@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
-    ChangeCursor, ChangeStamp, ChangedInstances, NodeUsage, QueryChangedInstances, QueryStamp,
-    QueryUsage, QueryUsageHistory, UsagePoint, cluster_path,
+    ChangeCursor, ChangeStamp, ChangedInstances, NodeUsage, QueryChangedInstances,
+    QueryInstancesAt, QueryStamp, QueryUsage, QueryUsageHistory, UsagePoint, cluster_path,
 };
+use gantry_model::query::Table;
 use gantry_model::rpc::calls::node_path;
 
 use crate::ClientError;
@@ -17,6 +18,15 @@ use crate::client::{Client, flatten_reply};
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
+    /// Returns a page of the instance table as it was at a cursor.
+    ///
+    /// # Errors
+    /// [`ClientError::Fault`] if the master has changed or has dropped the cursor, and
+    /// [`ClientError::GaveUp`] if there is no reply.
+    pub async fn query_instances_at(&self, query: &QueryInstancesAt) -> Result<Table, ClientError> {
+        self.read(&cluster_path(), query).await
+    }
+
     /// Returns the instances that have changed since the answer with this cursor.
     ///
     /// # Errors

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::errors::Fault;
 use crate::ids::{InstanceUuid, MasterTerm, NodeUuid, Revision};
 use crate::names::{InstanceName, NodeName};
+use crate::query::{Table, TableCursor};
 use crate::storage_units::VolumeDetails;
 use crate::units::Timestamp;
 
@@ -40,6 +41,17 @@ pub struct ChangedInstances {
     pub cursor: ChangeCursor,
     /// `None` if any row may have changed, or if the master does not know the cursor.
     pub rows: Option<ChangedRows>,
+}
+
+/// Asks for a page of the instance table as it was at a cursor. Newer rows would be wrong in a
+/// copy: if they changed back, the next [`ChangedInstances`] would not list them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryInstancesAt {
+    pub cursor: ChangeCursor,
+    pub fields: Vec<String>,
+    /// Empty selects all.
+    pub instances: Vec<InstanceUuid>,
+    pub from: Option<TableCursor>,
 }
 
 /// The rows that a copy of the instance table must read again or drop.
@@ -125,6 +137,7 @@ super::messages! {
     QueryStamp = "cluster.query-stamp", Read, Result<ChangeStamp, Fault>;
     QueryChangedInstances = "cluster.query-changed-instances", Read,
         Result<ChangedInstances, Fault>;
+    QueryInstancesAt = "cluster.query-instances-at", Read, Result<Table, Fault>;
     QueryUsage = "node.query-usage", Read, Result<NodeUsage, Fault>;
     QueryUsageHistory = "node.query-usage-history", Read, Result<Vec<UsagePoint>, Fault>;
     QueryThisNode = "local.query-node", ReadLocal, Result<(NodeUuid, NodeName), Fault>;
