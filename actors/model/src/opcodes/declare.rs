@@ -50,40 +50,9 @@ pub(super) trait Parameters: Sized {
         None
     }
 
-    /// Describes the fields for the API documentation.
-    fn describe_fields() -> Vec<FieldDescription>;
-
     /// The required fields, with sample values.
     #[cfg(test)]
     fn required_fields() -> serde_json::Map<String, Value>;
-}
-
-/// A field of an opcode, as the API documents it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FieldDescription {
-    /// Its key in JSON.
-    pub name: &'static str,
-    /// The field's doc comment; may be empty.
-    pub doc: &'static str,
-    /// A description of the valid values.
-    pub accepts: String,
-    /// A valid value, whose JSON type is the field's.
-    pub sample: Value,
-    /// Whether it has no default.
-    pub is_required: bool,
-}
-
-impl FieldDescription {
-    /// Describes a field of type `T`. Not inlined: there are hundreds of fields but few types.
-    #[inline(never)]
-    pub(super) fn new<T: super::field::Field>(
-        name: &'static str,
-        doc: &'static str,
-        has_default: bool,
-    ) -> Self {
-        let is_required = !has_default && T::default_value().is_none();
-        Self { name, doc, accepts: T::expected(), sample: T::sample(), is_required }
-    }
 }
 
 /// A field of Ganeti's opcode that Gantry does not support.
@@ -169,14 +138,6 @@ macro_rules! opcode {
                     <FieldRole as crate::opcodes::field::Role<$ty>>::secret(&self.$field)
                 },)*];
                 secrets.iter().copied().flatten().next()
-            }
-
-            fn describe_fields() -> Vec<crate::opcodes::FieldDescription> {
-                vec![$(crate::opcodes::FieldDescription::new::<$ty>(
-                    stringify!($field),
-                    concat!($($doc),*),
-                    !stringify!($($default)?).is_empty(),
-                ),)*]
             }
 
             #[cfg(test)]

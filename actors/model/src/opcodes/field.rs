@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+#[cfg(test)]
 use serde_json::Value;
 
 use super::ganeti_json::{GanetiFields, OpJsonError};
@@ -31,7 +32,7 @@ use crate::units::{MiB, Seconds};
 
 /// A type that an opcode field can have.
 pub(super) trait Field: Serialize + DeserializeOwned {
-    /// Describes the valid values, for error messages and the API documentation.
+    /// Describes the valid values, for error messages.
     fn expected() -> String;
 
     /// The default value; `None` if a field of this type is required.
@@ -45,6 +46,7 @@ pub(super) trait Field: Serialize + DeserializeOwned {
     }
 
     /// An example of a valid value.
+    #[cfg(test)]
     fn sample() -> Value;
 }
 
@@ -53,6 +55,7 @@ macro_rules! fields {
         impl Field for $ty {
             fn expected() -> String { $expected.to_owned() }
             $(fn default_value() -> Option<Self> { Some($default) })?
+            #[cfg(test)]
             fn sample() -> Value { serde_json::json!($sample) }
         }
     )* };
@@ -145,6 +148,7 @@ impl<T: Field> Field for Option<T> {
         self.is_none()
     }
 
+    #[cfg(test)]
     fn sample() -> Value {
         T::sample()
     }
@@ -159,6 +163,7 @@ impl<T: Field> Field for Vec<T> {
         Some(Self::new())
     }
 
+    #[cfg(test)]
     fn sample() -> Value {
         Value::Array(vec![T::sample()])
     }
@@ -173,6 +178,7 @@ impl<T: Field> Field for BTreeMap<String, T> {
         Some(Self::new())
     }
 
+    #[cfg(test)]
     fn sample() -> Value {
         serde_json::json!({ "a": T::sample() })
     }

@@ -38,7 +38,6 @@ pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
     ClusterRename, ClusterRenewCrypto, ClusterSetParams, OsDiagnose,
 };
-pub use declare::FieldDescription;
 use declare::{Parameters, UnsupportedField};
 pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
@@ -207,15 +206,6 @@ macro_rules! opcodes {
                     $(Self::$name(op) => <$name as Parameters>::secret(op),)*
                     #[cfg(feature = "next-version")]
                     Self::$next(op) => Parameters::secret(op),
-                }
-            }
-
-            /// Describes the fields of the opcode `op_id`, without the common ones.
-            #[must_use]
-            pub fn describe_fields(op_id: &str) -> Vec<FieldDescription> {
-                match op_id {
-                    $($op_id => <$name as Parameters>::describe_fields(),)*
-                    _ => Vec::new(),
                 }
             }
 

@@ -3,12 +3,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::declare::{FieldDescription, Parameters};
+use super::declare::Parameters;
 use super::field::FieldRefs;
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use crate::tags::TagObject;
-
-const KINDS_DOC: &str = "`cluster`, `node`, `nodegroup`, `instance` or `network`.";
 
 /// Declares a tag opcode. Ganeti's fields `kind` and `name` are a single value here, so `opcode!`
 /// cannot be used.
@@ -42,14 +40,6 @@ macro_rules! on_tags {
                     TagObject::Instance(name) => refs.instances.push(("name", name)),
                     TagObject::Cluster | TagObject::Nodegroup(_) | TagObject::Network(_) => {}
                 }
-            }
-
-            fn describe_fields() -> Vec<FieldDescription> {
-                vec![
-                    FieldDescription::new::<String>("kind", KINDS_DOC, false),
-                    FieldDescription::new::<String>("name", "Not for the cluster.", true),
-                    FieldDescription::new::<Vec<String>>("tags", "", false),
-                ]
             }
 
             #[cfg(test)]
