@@ -97,6 +97,8 @@ pub enum ConfigDelta {
     OsPrivate { os: String, parameters: PrivateParams },
     /// Receivers, silences, incidents or queued messages change.
     Notification(NotificationChange),
+    /// Users, tokens or projects change. No job does this.
+    Account(Box<crate::accounts::AccountChange>),
     /// The images change.
     Image(crate::config::images::ImageChange),
     /// A firewall rule set is added or replaced, or removed if there are no rules.

@@ -167,6 +167,8 @@ pub enum FaultDetail {
     DamagedBackups(Vec<crate::tasks::DamagedBackup>),
     /// The cluster has canceled a job that nobody asked to cancel. The message says why.
     CanceledByCluster,
+    /// A project has too little of this quota left or, with `None`, does not exist.
+    ClaimRefused(Option<crate::accounts::QuotaKind>),
 }
 
 impl Fault {

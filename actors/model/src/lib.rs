@@ -12,6 +12,7 @@
 pub const HAS_TEST_FEATURES: bool =
     cfg!(any(feature = "next-version", feature = "fault-injection"));
 
+pub mod accounts;
 pub mod compat;
 pub mod config;
 pub mod deltas;

@@ -157,6 +157,8 @@ names! {
     RuleSetName = "rule set name"
     /// Name of a receiver of notifications.
     ReceiverName = "receiver name"
+    /// Name of a project.
+    ProjectName = "project name"
 }
 
 /// The name of a secret: `authority/<fingerprint>` for the key of a CA, or

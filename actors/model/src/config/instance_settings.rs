@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::Retention;
 use super::rate_limits::{BYTE_RATES, REQUEST_RATES, RateLimits, format_bytes, parse_bytes};
+use crate::names::ProjectName;
 use crate::opcodes::PARAMETER_DEFAULT;
 use crate::schedule::{Schedule, ScheduleError, TimeZoneName, UnknownTimeZone};
 use crate::units::Millis;
@@ -41,6 +42,9 @@ pub struct InstanceSettings {
     pub start: StartOrder,
     pub snapshots: SnapshotPolicy,
     pub limits: RateLimits,
+    /// The project whose members may use the instance, and whose quota it counts against.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<ProjectName>,
 }
 
 /// When an instance starts, if several start together.
@@ -118,6 +122,8 @@ pub enum AllowedValues {
     ByteRate,
     #[error("up to {} requests per second, or none", REQUEST_RATES.end())]
     RequestRate,
+    #[error("the name of a project, or none")]
+    Project,
 }
 
 impl InstanceSettings {
@@ -150,8 +156,8 @@ impl InstanceSettings {
         self.all_rows().into_iter().filter(|row| !defaults.contains(row)).collect()
     }
 
-    fn all_rows(&self) -> [(&'static str, String); 13] {
-        let Self { protected, notes, start, snapshots, limits } = self;
+    fn all_rows(&self) -> [(&'static str, String); 14] {
+        let Self { protected, notes, start, snapshots, limits, project } = self;
         let or_none = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
         [
             ("protected", if *protected { "yes" } else { "no" }.to_owned()),
@@ -167,6 +173,7 @@ impl InstanceSettings {
             ("limit_disk_write_iops", limits.disk_write_iops.to_string()),
             ("limit_net_in", format_bytes(limits.net_in_bytes)),
             ("limit_net_out", format_bytes(limits.net_out_bytes)),
+            ("project", or_none(project.as_ref().map(ProjectName::to_string))),
         ]
     }
 
@@ -193,6 +200,8 @@ impl InstanceSettings {
             "limit_disk_write_iops" => self.limits.disk_write_iops = parse_request_rate(text)?,
             "limit_net_in" => self.limits.net_in_bytes = parse_byte_rate(text)?,
             "limit_net_out" => self.limits.net_out_bytes = parse_byte_rate(text)?,
+            "project" if text == "none" => self.project = None,
+            "project" => self.project = Some(text.parse().map_err(|_| AllowedValues::Project)?),
             _ => unreachable!("setting {name} has a row but no parser"),
         }
         Ok(())

@@ -362,6 +362,9 @@ pub struct PlanRecord {
     /// resources. A job that shares that lock takes it exclusively and repeats the check.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_exclusive_node: bool,
+    /// What the opcode needs of the quotas of projects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<crate::accounts::QuotaClaim>,
 }
 
 impl std::fmt::Debug for PlanRecord {

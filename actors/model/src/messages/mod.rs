@@ -1,5 +1,6 @@
 //! The messages that a cluster's actors accept, and the paths of those actors.
 
+mod accounts;
 mod actors;
 mod cluster;
 mod display;
@@ -21,6 +22,7 @@ mod upload;
 mod wait_reason;
 mod workflows;
 
+pub use accounts::{ChangeAccounts, QueryAccounts, QueryProjectUsage};
 pub use actors::{
     ACTOR_ROWS_MAX, ActorList, ActorRow, ActorState, ActorTree, QueryActorTree, QueryActors,
     StallRow, TaskRow, TurnAge, Urgency, inspector_path,
@@ -56,8 +58,8 @@ pub use merge::{
 };
 pub use monitoring::{
     ChangeCursor, ChangeStamp, ChangedInstances, ChangedRows, NodeUsage, Period,
-    QueryChangedInstances, QueryStamp, QueryThisNode, QueryUsage, QueryUsageHistory,
-    QueryVolumeDetails, Usage, UsagePoint,
+    QueryChangedInstances, QueryInstancesAt, QueryStamp, QueryThisNode, QueryUsage,
+    QueryUsageHistory, QueryVolumeDetails, Usage, UsagePoint,
 };
 pub use node::{
     CallNode, ConsoleChunk, DisplayTicket, Expedite, ExpediteStop, FollowMaster, GatherFacts,

@@ -69,6 +69,8 @@ pub enum Precondition {
     Tagged { instance: InstanceName, tag: String },
     /// An instance's primary node is in the group that permits the user to operate it.
     InGroup { instance: InstanceName, group: String },
+    /// The opcode is one that this user may request in this project.
+    Member { project: crate::names::ProjectName, user: crate::accounts::UserName },
     /// The instance with this name has this UUID.
     Instance { name: InstanceName, uuid: InstanceUuid },
     /// The node with this name has this UUID.
@@ -154,6 +156,7 @@ impl OpRequest {
                 Precondition::PrimaryOut { .. }
                 | Precondition::Serial { .. }
                 | Precondition::Tagged { .. }
+                | Precondition::Member { .. }
                 | Precondition::InGroup { .. } => continue,
                 Precondition::Node { name, uuid } => {
                     (find_field_with_name(&refs.nodes, name), json!(uuid))

@@ -1,0 +1,92 @@
+//! The resources that projects use, and their limits.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::{Cluster, Instance};
+use crate::ids::InstanceUuid;
+use crate::names::ProjectName;
+
+/// Something that a quota limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum QuotaKind {
+    Instances,
+    Vcpus,
+    /// `maxmem`, in MiB.
+    Memory,
+    /// The size that guests see, in MiB. Replicas and snapshots do not count.
+    Disk,
+    Snapshots,
+}
+
+impl QuotaKind {
+    pub const ALL: [Self; 5] =
+        [Self::Instances, Self::Vcpus, Self::Memory, Self::Disk, Self::Snapshots];
+
+    /// What follows an amount in a message.
+    #[must_use]
+    pub fn unit(self) -> &'static str {
+        match self {
+            Self::Instances => "instance(s)",
+            Self::Vcpus => "CPU(s)",
+            Self::Memory => "MiB of memory",
+            Self::Disk => "MiB of disk",
+            Self::Snapshots => "snapshot(s)",
+        }
+    }
+}
+
+/// The most that a project's instances may have together. A kind that is missing has no limit.
+pub type Quota = BTreeMap<QuotaKind, u64>;
+
+/// An amount of each [`QuotaKind`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Resources([u64; QuotaKind::ALL.len()]);
+
+impl Resources {
+    /// What an instance counts for, whether it runs or not.
+    #[must_use]
+    pub fn of(cluster: &Cluster, instance: &Instance) -> Self {
+        let params = instance.beparams.apply_to(&cluster.beparams);
+        Self(QuotaKind::ALL.map(|kind| match kind {
+            QuotaKind::Instances => 1,
+            QuotaKind::Vcpus => params.vcpus.into(),
+            QuotaKind::Memory => params.maxmem.into(),
+            QuotaKind::Disk => instance.disks.iter().map(|disk| disk.size.0).sum(),
+            QuotaKind::Snapshots => instance.snapshots.len() as u64,
+        }))
+    }
+
+    #[must_use]
+    pub fn get(self, kind: QuotaKind) -> u64 {
+        self.0[kind as usize]
+    }
+
+    /// The larger amount of each kind.
+    #[must_use]
+    pub fn max(self, other: Self) -> Self {
+        Self(QuotaKind::ALL.map(|kind| self.get(kind).max(other.get(kind))))
+    }
+}
+
+impl std::iter::Sum for Resources {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), |sum, part| {
+            Self(QuotaKind::ALL.map(|kind| sum.get(kind).saturating_add(part.get(kind))))
+        })
+    }
+}
+
+/// The most that an instance will have while an opcode runs, or after its rollback. The log grants
+/// it when the opcode begins, so no step is refused halfway.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct QuotaClaim {
+    pub project: ProjectName,
+    pub instance: InstanceUuid,
+    pub resources: Resources,
+}

@@ -1,0 +1,38 @@
+//! Messages that read and change users, tokens and projects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::accounts::{AccountChange, Accounts, Resources};
+use crate::errors::Fault;
+use crate::ids::Revision;
+use crate::names::ProjectName;
+
+/// Asks for the accounts. The answer is `None` if the client has them already.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryAccounts {
+    /// The revision of the accounts that the client has.
+    pub known: Option<Revision>,
+}
+
+/// Applies all changes or none. It is not a job, so that a token can be revoked even while the
+/// queue is full or drained.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeAccounts {
+    pub changes: Vec<AccountChange>,
+}
+
+/// Asks what counts against the quotas of these projects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryProjectUsage {
+    pub projects: Vec<ProjectName>,
+}
+
+super::messages! {
+    QueryAccounts = "cluster.query-accounts", Operate, Result<Option<Arc<Accounts>>, Fault>;
+    ChangeAccounts = "cluster.change-accounts", Operate, Result<(), Fault>;
+    QueryProjectUsage = "cluster.query-project-usage", Operate,
+        Result<BTreeMap<ProjectName, Resources>, Fault>;
+}
