@@ -3,7 +3,7 @@
 //! A rejected entry has changed nothing. The same entry would be rejected again, so the job must
 //! find another way to end.
 
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::jobs::steps::{StepAction, StepResult};
 use gantry_model::units::Timestamp;
 
@@ -23,8 +23,9 @@ impl JobMachine {
         if fault.code == FaultCode::StaleToken {
             return self.abandon(fault);
         }
-        // The cancel was committed before the start of the opcode, so the opcode never began.
-        if fault.code == FaultCode::Canceled && !self.began {
+        // A cancel or another job's claim was committed first, so the opcode never began.
+        let lacks_quota = matches!(fault.detail.as_deref(), Some(FaultDetail::ClaimRefused(_)));
+        if (fault.code == FaultCode::Canceled || lacks_quota) && !self.began {
             self.plan = None;
             self.steps.clear();
             self.reduced_locks = None;

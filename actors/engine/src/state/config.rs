@@ -31,6 +31,7 @@ impl ClusterState {
         for delta in deltas {
             changed.check_inserted_isos(self, delta)?;
             changed.track_replicas(self, delta, at);
+            changed.update_allowances(self, delta);
         }
         *self = changed;
         Ok(())
@@ -81,6 +82,7 @@ impl ClusterState {
             ConfigDelta::FilterRemove { filter } => (self.filters.remove(filter).map(drop))
                 .ok_or_else(|| not_known_fault("Filter", &filter.to_string())),
             ConfigDelta::Notification(change) => self.change_notifications(change, at),
+            ConfigDelta::Account(change) => self.change_accounts(change, at),
             ConfigDelta::Image(change) => self.change_images(change),
             ConfigDelta::RuleSet { name, rules } => self.set_rule_set(name, rules.as_deref()),
             ConfigDelta::Repository(change) => self.change_repositories(change),

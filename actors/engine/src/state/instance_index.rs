@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gantry_model::config::{Instance, Nic};
 use gantry_model::ids::InstanceUuid;
+use gantry_model::names::ProjectName;
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use uuid::Uuid;
@@ -24,6 +25,7 @@ pub struct InstanceIndex {
     with_former_addresses: OrdSet<InstanceUuid>,
     with_secondary: OrdSet<InstanceUuid>,
     with_snapshot_schedule: OrdSet<InstanceUuid>,
+    projects: OrdSet<(ProjectName, InstanceUuid)>,
 }
 
 impl ClusterState {
@@ -54,6 +56,14 @@ impl ClusterState {
     pub(crate) fn instances_with_snapshot_schedule(&self) -> Vec<&Instance> {
         let index = self.current_instance_index();
         self.look_up_instances(index.with_snapshot_schedule.iter().copied())
+    }
+
+    /// Returns the instances of a project, ordered by UUID.
+    pub(crate) fn instances_in_project(&self, project: &ProjectName) -> Vec<&Instance> {
+        let index = self.current_instance_index();
+        let first = (project.clone(), InstanceUuid(Uuid::nil()));
+        let last = (project.clone(), InstanceUuid(Uuid::max()));
+        self.look_up_instances(index.projects.range(first..=last).map(|(_, uuid)| *uuid))
     }
 
     fn current_instance_index(&self) -> InstanceIndex {
@@ -93,6 +103,9 @@ impl InstanceIndex {
         if !instance.former_addresses.is_empty() {
             self.with_former_addresses.insert(uuid);
         }
+        if let Some(project) = &instance.settings.project {
+            self.projects.insert((project.clone(), uuid));
+        }
         if instance.secondary.is_some() {
             self.with_secondary.insert(uuid);
         }
@@ -104,6 +117,9 @@ impl InstanceIndex {
     fn remove(&mut self, uuid: InstanceUuid, instance: &Instance) {
         for ip in instance.nics.iter().flat_map(Nic::addresses) {
             self.addresses.remove(&(ip, uuid));
+        }
+        if let Some(project) = &instance.settings.project {
+            self.projects.remove(&(project.clone(), uuid));
         }
         self.with_former_addresses.remove(&uuid);
         self.with_secondary.remove(&uuid);

@@ -73,6 +73,9 @@ impl ClusterState {
     /// After an error, the facts before the refused one remain applied.
     fn apply_facts(&mut self, entry: &JobEntry, at: Timestamp) -> Result<(), Fault> {
         for fact in &entry.facts {
+            if let JobFact::OpBegan { plan, .. } = fact {
+                plan.claims.iter().try_for_each(|claim| self.check_claim(claim))?;
+            }
             self.apply_fact(entry, fact, at)?;
         }
         if self.jobs.get(&entry.job).is_some_and(|job| job.status().is_final()) {

@@ -9,6 +9,7 @@
 //! machine decide what to propose. Volatile data (lock queues, waiting jobs, the observed state of
 //! the nodes) is kept elsewhere.
 
+mod accounts;
 mod apply;
 mod command;
 mod config;
@@ -32,6 +33,7 @@ mod merge;
 mod networks;
 mod notifications;
 mod pool;
+mod quotas;
 mod reconnect;
 mod recovery;
 mod replica_sets;
@@ -60,6 +62,7 @@ pub use fencing::{
 };
 pub use find::not_known_fault;
 pub(crate) use find::{does_not_exist_fault, not_found_fault};
+use gantry_model::accounts::Accounts;
 use gantry_model::config::backups::Repository;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::replicas::ReplicaSet;
@@ -186,6 +189,8 @@ pub struct ClusterState {
     pub fence_secrets: OrdMap<NodeUuid, PrivateParams>,
     /// Receivers with their sealed secrets, open incidents, and messages that wait.
     pub notifications: Arc<Notifications>,
+    /// The users, tokens and projects of the remote API.
+    pub accounts: Arc<Accounts>,
     /// Job filters.
     #[cfg_attr(feature = "schema", schemars(with = "Map<FilterUuid, JobFilter>"))]
     pub filters: OrdMap<FilterUuid, Arc<JobFilter>>,

@@ -21,6 +21,9 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Whether the instance is protected against removal",
         |_, _, instance| Cell::Value(json!(instance.settings.protected))
     ),
+    column!("project", "Project", Text, "Project", |_, _, instance| {
+        instance.settings.project.as_ref().map_or(Cell::Unavailable, |name| text(name.as_str()))
+    }),
     column!("notes", "Notes", Text, "Notes, with spaces for line feeds", |_, _, instance| text(
         instance.settings.notes.replace('\n', " ")
     )),

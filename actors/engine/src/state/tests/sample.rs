@@ -150,6 +150,7 @@ pub(crate) fn plan() -> PlanRecord {
         revision: Revision(1),
         hooks: None,
         needs_exclusive_node: false,
+        claims: Vec::new(),
     }
 }
 
