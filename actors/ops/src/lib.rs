@@ -25,6 +25,7 @@ mod node;
 mod notification;
 mod os;
 pub mod projection;
+mod projects;
 mod read_only;
 mod repository;
 #[cfg(test)]
@@ -59,6 +60,7 @@ pub use self::cluster::renew_crypto::check_can_replace_ca;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::check_addresses;
 pub use self::node::{check_join_options, check_readd};
+pub use self::projects::check_member_request;
 pub use self::steps::exports::untrusted::find_harmless_private;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
 
@@ -210,7 +212,8 @@ pub fn more_rounds(op: &OpCode) -> u32 {
 /// Calls [`LogicalUnit::check`] for an opcode and encodes the plan for the journal.
 ///
 /// # Errors
-/// The unit's fault, or `InternalError` if it panics or its plan cannot be encoded.
+/// The unit's fault, `InsufficientResources` if the plan exceeds a quota, or `InternalError` if the
+/// unit panics or its plan cannot be encoded.
 #[expect(clippy::let_unit_value, reason = "the plan of some units is empty")]
 pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRecord, Fault> {
     let decide = || {
@@ -221,7 +224,8 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
             Ok(PlanRecord { hooks, ..encode_plan(unit, &plan, state)? })
         })
     };
-    catch_unit_panic(op, "check", decide)
+    let plan = catch_unit_panic(op, "check", decide)?;
+    Ok(PlanRecord { claims: projects::plan_claims(op, &plan, state, facts.now)?, ..plan })
 }
 
 /// Returns the next step of an opcode, or its result.
@@ -308,7 +312,7 @@ fn encode_plan<U: LogicalUnit>(
     let plan = gantry_wire::encode(plan)
         .map_err(|error| Fault::from_error(FaultCode::InternalError, "encode the plan", &error))?;
     let revision = state.revision;
-    Ok(PlanRecord { plan, revision, hooks: None, needs_exclusive_node })
+    Ok(PlanRecord { plan, revision, hooks: None, needs_exclusive_node, claims: Vec::new() })
 }
 
 /// Returns the unit's steps without hooks, or `None` if there are more than `STEPS_MAX`.

@@ -89,6 +89,8 @@ pub(crate) fn inherit(op: &mut InstanceCreate, config: &ExportConfig) -> Vec<Str
             continue;
         }
         let problem = match InstanceSettings::default().set(name, text) {
+            // By now, or in this cluster, other people may have a project with that name.
+            Ok(()) if name == "project" => Some(format!("`--project {text}` sets it")),
             Ok(()) => op.hypervisor.and_then(|kind| find_obstacle(name, op.disk_template, kind)),
             Err(error) => Some(error.to_string()),
         };

@@ -111,7 +111,10 @@ impl MergePlanner<'_> {
     fn check_readiness(&mut self, ours: &Cluster) {
         let holdings = &self.request.inventory;
         let level = self.state.level;
+        let has_projects =
+            holdings.instances.iter().any(|instance| instance.settings.project.is_some());
         let obstacles = [
+            (has_projects, "projects are not merged; run `gnt-instance modify --project none`"),
             (holdings.level != level, "it has another state level; upgrade both to one version"),
             (holdings.is_merging, "it is taking over another cluster; finish that merge first"),
             (ours.settings.queue_drained, "the queue is drained; run `gnt-cluster queue undrain`"),

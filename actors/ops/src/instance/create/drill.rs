@@ -70,7 +70,7 @@ fn build_request(op: &BackupDrill, state: &ClusterState) -> Result<InstanceCreat
     let template =
         policy.disk_template.filter(|_| original.disk_template != DiskTemplate::Diskless);
     let group = state.group_of(original.primary).and_then(|group| state.groups.get(&group));
-    let settings = [("protected", "no"), ("snapshot_schedule", "none")];
+    let settings = [("protected", "no"), ("snapshot_schedule", "none"), ("project", "none")];
     Ok(InstanceCreate {
         mode: CreateMode::Restore,
         src_path: Some(original.name.to_string()),
