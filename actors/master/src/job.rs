@@ -44,7 +44,7 @@ use self::nodes::{call_node, gather_follow_up_facts, is_abandoned, select_callee
 pub(crate) use self::nodes::{extend_facts, gather_facts};
 use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
-use crate::job::expected::check_expected;
+use crate::job::expected::{check_expected, check_membership};
 use crate::job::hosting::{
     AcquireHosted, CommitHosted, HostContext, HostedJobUpdate, JobUpdate, Placement,
 };
@@ -333,6 +333,7 @@ impl JobActor {
         let checked = self.call_logical_unit(|op, state, machine| {
             if let Some(request) = machine.op() {
                 check_expected(&request.common, state)?;
+                check_membership(request, state)?;
             }
             gantry_ops::check(op, state, facts)
         });

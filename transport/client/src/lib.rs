@@ -17,6 +17,7 @@
 #![doc = "```"]
 #![doc = include_str!("guide_end.md")]
 
+mod accounts;
 mod certificates;
 mod client;
 pub mod cross_cluster;
@@ -44,6 +45,7 @@ pub mod views;
 mod watch;
 mod workflows;
 
+pub use accounts::NewToken;
 pub use certificates::IssuedCertificate;
 pub use client::{Client, DelayCallback, RequestIdSource};
 pub use endpoint::{ADMIN_FILE, ClientConfig, ENDPOINT_FILE};

@@ -5,6 +5,7 @@
 //! and asks the nodes again. Decisions are made elsewhere: `engine::query` fills tables,
 //! `engine::jobs::Scheduler` orders the queue, and each job has its own actor.
 
+mod accounts;
 pub(crate) mod archive;
 mod backup_rounds;
 mod certificates;
@@ -117,7 +118,7 @@ impl ClusterActor {
             locks,
             observed: Arc::default(),
             observed_version: 0,
-            baselines: changed_instances::Baselines::new(),
+            baselines: changed_instances::Baselines::default(),
             query_pool: QueryPool::default(),
             started_at,
             status_changes: StatusChanges::default(),
@@ -311,10 +312,14 @@ impl Actor for ClusterActor {
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()
             .on::<ChangeQueue>()
+            .on::<gantry_model::messages::QueryProjectUsage>()
+            .on::<gantry_model::messages::ChangeAccounts>()
+            .on::<gantry_model::messages::QueryAccounts>()
             .on::<gantry_model::messages::QuerySubmission>()
             .on::<gantry_model::messages::QueryBackupResults>()
             .on::<gantry_model::messages::QueryRepositories>()
             .on::<gantry_model::messages::QueryChangedInstances>()
+            .on::<gantry_model::messages::QueryInstancesAt>()
             .on::<QueryClusterInventory>()
             .on::<HandOver>()
             .on::<Merge>()

@@ -20,7 +20,7 @@ use super::ClusterActor;
 use super::archive::load_archived_job;
 use super::sealing::{check_no_sealed_references, seal};
 use crate::context::MasterContext;
-use crate::job::expected::check_expected;
+use crate::job::expected::{check_expected, check_membership};
 
 /// How long a client can still claim a job whose submission was not answered. This is longer than
 /// a client retries. A lower value ends jobs that are about to be claimed; a higher one starts jobs
@@ -72,7 +72,7 @@ impl Handler<QuerySubmission> for ClusterActor {
         reply.send(self.context.verified_state().map(|state| {
             let is_acknowledged = |id: &&JobId| {
                 !self.reported_as_failed.contains(id)
-                    && state.jobs.get(id).is_none_or(|job| job.acknowledged)
+                    && state.jobs.get(*id).is_none_or(|job| job.acknowledged)
             };
             let jobs = state.requests.get(&message.request).map_or(&[][..], |jobs| jobs);
             jobs.iter().filter(is_acknowledged).copied().collect()
@@ -250,6 +250,7 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
             }
         }
         check_expected(&request.common, state).or_else(ignore_unknown)?;
+        check_membership(request, state)?;
     }
     Ok(())
 }

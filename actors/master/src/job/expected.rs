@@ -6,7 +6,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{OpCommon, Precondition};
+use gantry_model::opcodes::{OpCommon, OpRequest, Precondition};
 
 /// Checks all expectations of an opcode against the state.
 ///
@@ -48,11 +48,24 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
             let actual = uuid.and_then(|uuid| state.groups.get(&uuid));
             check_in_scope(instance, actual.is_some_and(|actual| actual.name.as_str() == group))
         }
+        // `check_membership` needs the opcode too.
+        Precondition::Member { .. } => Ok(()),
         Precondition::Node { name, uuid } => {
             let found = state.find_node(name.as_str())?;
             check_uuid("node", &found.name, &found.uuid, uuid)
         }
     })
+}
+
+/// Checks the request of a project's member. Unlike the other preconditions, this one also fails at
+/// submission if an object does not exist.
+pub(crate) fn check_membership(request: &OpRequest, state: &ClusterState) -> Result<(), Fault> {
+    for expected in &request.common.expected {
+        if let Precondition::Member { project, user } = expected {
+            gantry_ops::check_member_request(state, project, user, &request.op)?;
+        }
+    }
+    Ok(())
 }
 
 fn check_in_scope(instance: &InstanceName, is_in_scope: bool) -> Result<(), Fault> {
