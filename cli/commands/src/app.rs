@@ -82,6 +82,15 @@ pub(crate) enum GantryCommand {
     /// Send mails and webhooks about problems
     #[command(subcommand)]
     Notification(crate::notification::NotificationCommand),
+    /// Manage the users of the web interface and the remote API
+    #[command(subcommand)]
+    User(crate::user::UserCommand),
+    /// Manage tokens for the remote API
+    #[command(subcommand)]
+    Token(crate::token::TokenCommand),
+    /// Manage projects, their members and their quotas
+    #[command(subcommand)]
+    Project(crate::project::ProjectCommand),
     /// Manage cloud images and templates
     #[command(subcommand)]
     Image(ImageCommand),
@@ -137,6 +146,9 @@ impl GantryCommand {
             Self::Filter(command) => command.run(ctx).await,
             Self::Backup(command) => command.run(ctx).await,
             Self::Repository(command) => command.run(ctx).await,
+            Self::User(command) => command.run(ctx).await,
+            Self::Token(command) => command.run(ctx).await,
+            Self::Project(command) => command.run(ctx).await,
             Self::Notification(command) => command.run(ctx).await,
             Self::Image(command) => command.run(ctx).await,
             Self::Os(command) => command.run(ctx).await,
@@ -191,6 +203,9 @@ impl GantryCommand {
             Self::Filter(_) => "filter",
             Self::Backup(_) => "backup",
             Self::Repository(_) => "repository",
+            Self::User(_) => "user",
+            Self::Token(_) => "token",
+            Self::Project(_) => "project",
             Self::Notification(_) => "notification",
             Self::Image(_) => "image",
             Self::Os(_) => "os",

@@ -30,13 +30,16 @@ mod node;
 mod notification;
 mod os;
 mod ovf;
+mod project;
 mod repository;
 mod run;
 mod state;
 mod storage;
 mod tags;
+mod token;
 mod top;
 mod usage_list;
+mod user;
 mod workflow;
 
 pub use app::build_command;

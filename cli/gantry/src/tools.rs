@@ -15,6 +15,7 @@ use gantry_framework::machine::{MachineError, MachineErrorKind};
 use gantry_gateway::UserChange;
 use gantry_host::{Command, CommandRunner as _, RealRunner, accounts};
 use gantry_link::identity::IdentityDir;
+use gantry_model::accounts::PasswordHash;
 use gantry_model::config::DetachedDisk;
 use gantry_model::forecast::{Forecast, Scenario};
 use gantry_model::hooks::HOOKS_TIMEOUT;
@@ -151,6 +152,10 @@ impl Tools for LocalMachine {
         let set = |GatewayUser { password, rights }| UserChange::Set { password, rights };
         let change = user.map_or(UserChange::Remove, set);
         gantry_gateway::change_user(directory, name, change).map_err(gateway::to_machine_error)
+    }
+
+    fn hash_password(&self, password: &str) -> PasswordHash {
+        gantry_gateway::hash_password(password)
     }
 
     fn check_gateway_user(

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::installation::gateway::DirectoryArgs;
 
-/// Remove a user of the remote API and the web interface
+/// Remove a user from the users file of this gateway
 ///
 /// The user's sessions, event streams and consoles end within seconds.
 ///

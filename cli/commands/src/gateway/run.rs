@@ -20,7 +20,7 @@ const OIDC: &str = "Login through OpenID Connect";
 ///
 /// The gateway is a client of the cluster: run it on any nodes, as a member of gantry-admin. It
 /// creates a self-signed certificate, rapi.pem, in its directory; replace that file with your own
-/// key and certificate at any time. Nobody can log in before `gantry gateway add-user`.
+/// key and certificate at any time. Nobody can log in before `gantry user add`.
 ///
 /// Example: gantry gateway run --listen 127.0.0.1:5080
 #[derive(Clone, Debug, clap::Args)]

@@ -16,6 +16,9 @@ fn parser(
 /// Options that control how an instance is operated.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct InstanceSettingsArgs {
+    /// Project whose members may use the instance, or none
+    #[arg(long, value_name = "PROJECT", value_parser = parser("project"), help_heading = HEADING)]
+    project: Option<String>,
     /// Refuse to remove the instance or its disks, and to overwrite them
     #[arg(long, value_name = "yes|no", value_parser = parser("protected"), help_heading = HEADING)]
     protected: Option<String>,
@@ -71,6 +74,7 @@ impl InstanceSettingsArgs {
     /// The field `settings` of an opcode; `None` if no option was given.
     pub(super) fn changes(&self) -> Option<BTreeMap<String, String>> {
         let options = [
+            ("project", &self.project),
             ("protected", &self.protected),
             ("notes", &self.notes),
             ("start_order", &self.start_order),

@@ -15,12 +15,13 @@ use gantry_model::jobs::plan::{
 };
 use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
 use gantry_model::messages::{
-    ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeJobPriority, ChangeQueue,
-    ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, PauseWatcher, PlanJob,
-    PriorityOutcome, PutFile, QueryActorTree, QueryCertificates, QueryCluster, QueryEvents,
-    QueryFields, QueryFlight, QueryHealth, QueryHistory, QueryJobEnds, QueryJobs, QueryLinks,
-    QueryNotifications, QueryTable, ReadConsole, RunShell, SearchTags, SubmitJobs, TestReceiver,
-    TokenIssue, TokenIssued, WaitJob, WaitReason, WriteConsole, local_path, workflows_path,
+    ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeAccounts, ChangeJobPriority,
+    ChangeQueue, ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover,
+    PauseWatcher, PlanJob, PriorityOutcome, PutFile, QueryAccounts, QueryActorTree,
+    QueryCertificates, QueryCluster, QueryEvents, QueryFields, QueryFlight, QueryHealth,
+    QueryHistory, QueryJobEnds, QueryJobs, QueryLinks, QueryNotifications, QueryProjectUsage,
+    QueryTable, ReadConsole, RunShell, SearchTags, SubmitJobs, TestReceiver, TokenIssue,
+    TokenIssued, WaitJob, WaitReason, WriteConsole, local_path, workflows_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{JobStatus, NewJob, OpCode, OpRequest};
@@ -418,6 +419,9 @@ impl FakeCluster {
             RunShell::WIRE_NAME => {
                 reply::<RunShell>(&Ok(ProgramResult { status: 0, output: "ok\n".into() }))
             }
+            ChangeAccounts::WIRE_NAME => reply::<ChangeAccounts>(&Ok(())),
+            QueryAccounts::WIRE_NAME => reply::<QueryAccounts>(&Ok(Some(Default::default()))),
+            QueryProjectUsage::WIRE_NAME => reply::<QueryProjectUsage>(&Ok(Default::default())),
             ChangeQueue::WIRE_NAME => reply::<ChangeQueue>(&Ok(())),
             MasterFailover::WIRE_NAME => reply::<MasterFailover>(&Ok(())),
             QueryCertificates::WIRE_NAME => certificates(),

@@ -13,6 +13,7 @@ use gantry_framework::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, ImportSummary, InitArgs, InitSummary,
     JoinArgs, JoinSummary, LocalLogSummary, Machine, MachineError, MachineErrorKind, Verdict,
 };
+use gantry_model::accounts::PasswordHash;
 use gantry_model::config::MasterIpChoice;
 use gantry_model::config::backups::BackupId;
 use gantry_model::forecast::{Forecast, Scenario};
@@ -113,6 +114,10 @@ impl Tools for FakeMachine {
         let user = user.map(|user| (user.password, user.rights));
         let result = self.record_call(format!("{directory:?} {name} {user:?}"), name == "ann");
         result.now_or_never().expect("the future is ready")
+    }
+
+    fn hash_password(&self, password: &str) -> PasswordHash {
+        PasswordHash(format!("hash of {password}"))
     }
 
     fn check_gateway_user(&self, _: &str, _: bool, _: &str) -> Result<(), MachineError> {

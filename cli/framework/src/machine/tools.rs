@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
+use gantry_model::accounts::PasswordHash;
 use gantry_model::config::Cluster;
 use gantry_model::forecast::{Forecast, Scenario};
 use gantry_model::ids::ClusterUuid;
@@ -140,6 +141,9 @@ pub trait Tools {
         name: &str,
         user: Option<GatewayUser>,
     ) -> Result<bool, MachineError>;
+
+    /// Hashes a user's password in the way that gateways check it.
+    fn hash_password(&self, password: &str) -> PasswordHash;
 
     /// Validates everything about a gateway user except the password.
     ///

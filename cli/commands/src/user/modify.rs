@@ -1,0 +1,45 @@
+//! `gantry user modify`
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_model::accounts::{AccountChange, UserName};
+use serde_json::json;
+
+use super::password::read_new_password;
+use super::{CLUSTER_RIGHTS, find_right};
+
+/// Change the right or the password of a user
+///
+/// A new password ends the user's sessions. Tokens stay valid; `gantry token revoke` ends them.
+///
+/// Example: gantry user modify ann --right operate
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Name of the user
+    #[arg(value_name = "USER")]
+    user: UserName,
+    /// Right for the whole cluster
+    #[arg(long, value_name = "RIGHT", value_parser = CLUSTER_RIGHTS)]
+    right: Option<String>,
+    /// Ask for a new password, or read it from standard input
+    #[arg(long)]
+    password: bool,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let mut changes = Vec::new();
+    if let Some(word) = &args.right {
+        changes.push(AccountChange::SetRight(args.user.clone(), find_right(word)));
+    }
+    if args.password {
+        let password = read_new_password(ctx).await?;
+        let hash = ctx.machine.hash_password(&password);
+        changes.push(AccountChange::SetPassword(args.user.clone(), hash));
+    }
+    if changes.is_empty() {
+        return Err(CommandError::argument("give --right or --password"));
+    }
+    ctx.client().await?.change_accounts(changes).await?;
+    ctx.set_document(json!({ "user": args.user }));
+    Ok(())
+}
