@@ -1,12 +1,10 @@
 //! The cluster, its health and its balance.
 
-use std::collections::BTreeMap;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Object, Time};
+use crate::{InstanceStatus, Object, Parameters, Time};
 
 /// A summary of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -28,7 +26,7 @@ pub struct Cluster {
     /// The names of the node groups.
     pub groups: Vec<String>,
     /// The number of instances with each status.
-    pub instances: BTreeMap<String, u64>,
+    pub instances: Vec<StatusCount>,
     /// All settings, in Ganeti's format.
     pub settings: Object,
 }
@@ -54,6 +52,8 @@ pub struct Finding {
     pub text: String,
     /// What to do about it.
     pub fix: String,
+    /// The request that does so, if one does.
+    pub remedy: Option<Remedy>,
     /// When the current master first saw it.
     pub since: Option<Time>,
     /// The event that has probably led to it.
@@ -105,4 +105,46 @@ pub struct Move {
     pub score: f64,
     /// The opcodes, for `POST /3/jobs`.
     pub ops: Vec<Object>,
+}
+
+/// How many instances have a status.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct StatusCount {
+    pub status: InstanceStatus,
+    pub count: usize,
+}
+
+/// The id of the operation that fixes a finding. It is called for the finding's object, except for
+/// `propose_balance`, which is called for that node's group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Remedy {
+    StartInstance,
+    StopInstance,
+    FailOverInstance,
+    ActivateDisks,
+    ReplaceDisks,
+    CreateBackup,
+    DrillBackup,
+    RecoverNode,
+    PruneRepository,
+    ProposeBalance,
+}
+
+/// Changes to the cluster. `OP_CLUSTER_SET_PARAMS` in `POST /3/jobs` has the rare ones.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ClusterPatch {
+    /// The enabled ones; the first is the default.
+    pub hypervisors: Option<Vec<String>>,
+    /// The enabled ones; the first is the default.
+    pub disk_templates: Option<Vec<String>>,
+    pub volume_group: Option<String>,
+    pub file_storage_dir: Option<String>,
+    pub shared_file_storage_dir: Option<String>,
+    pub auto_failover: Option<bool>,
+    pub max_running_jobs: Option<u32>,
+    /// The defaults of instances, such as `maxmem`.
+    pub backend_parameters: Parameters,
+    pub node_parameters: Parameters,
 }

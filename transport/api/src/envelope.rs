@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 /// An object in Ganeti's format, such as an opcode.
 pub type Object = serde_json::Map<String, serde_json::Value>;
 
+/// Values by name, as on the command line. In a change, the value `default` removes one.
+pub type Parameters = std::collections::BTreeMap<String, String>;
+
 /// A list that is short enough to need no pages.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}List")]
@@ -35,4 +38,6 @@ pub struct Problem {
     pub code: String,
     /// For people.
     pub detail: String,
+    /// The JSON pointer to the wrong field of the body, such as `/disks/0/size_mib`.
+    pub pointer: Option<String>,
 }

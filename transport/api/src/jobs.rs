@@ -48,6 +48,8 @@ pub enum JobStatus {
 pub struct JobItem {
     pub id: u64,
     pub status: JobStatus,
+    /// Such as `Start instance web1`.
+    pub title: String,
     /// Such as `INSTANCE_STARTUP(web1)`.
     pub summary: String,
     /// Who has submitted it. The users of the API end with `@api`.
@@ -63,11 +65,14 @@ pub struct Job {
     #[serde(flatten)]
     pub item: JobItem,
     pub ops: Vec<Op>,
+    /// The jobs that it has submitted. They can still fail after this one has succeeded.
+    pub follow_ups: Vec<u64>,
 }
 
 /// One opcode of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Op {
+    pub title: String,
     pub summary: String,
     pub status: JobStatus,
     /// Its fields, without the values of secrets.

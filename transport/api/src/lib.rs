@@ -2,24 +2,73 @@
 //! types, so their comments are the API's documentation.
 //!
 //! The crate does not use Gantry's internal types: those may change without breaking a client.
-//! A value that is not known is `null`, and is never left out.
-//!
-//! Instances, nodes, groups, networks, events and the bodies of changes have no types here yet.
+//! In an answer, a value that is not known is `null`, and is never left out. In a change, a field
+//! that is `null` or left out stays as it is.
 
+mod accounts;
+mod backups;
 mod cluster;
+mod devices;
 mod envelope;
+mod history;
+mod images;
+mod instance_changes;
+mod instances;
 mod jobs;
+mod networks;
+mod nodes;
+mod notifications;
 mod plan;
 mod session;
 mod time;
 mod usage;
+mod workflows;
 
-pub use self::cluster::{Balance, Cluster, Finding, Health, Move, ObjectType, Severity};
-pub use self::envelope::{List, Object, Page, Problem};
+pub use self::accounts::{
+    IssuedToken, Member, Membership, NewProject, NewToken, NewUser, PasswordChange, Project,
+    ProjectPatch, Quota, Resources, Role, Token, User, UserPatch,
+};
+pub use self::backups::{
+    Backup, BackupFailure, BackupResult, InstanceBackups, NewRepository, Repository,
+    RepositoryChoice, RepositoryPatch, Restore, RestoreAsNew, Retention,
+};
+pub use self::cluster::{
+    Balance, Cluster, ClusterPatch, Finding, Health, Move, ObjectType, Remedy, Severity,
+    StatusCount,
+};
+pub use self::devices::{
+    AntiSpoof, Consistency, Disk, DiskPatch, DiskReplacement, Interface, NewDisk, NewInterface,
+    NewSnapshot, Snapshot, SnapshotState,
+};
+pub use self::envelope::{List, Object, Page, Parameters, Problem};
+pub use self::history::{HistoryEntry, JobEvent, ObjectEvent};
+pub use self::images::{Image, ImageKind, NewImage, NewTemplate};
+pub use self::instance_changes::{
+    Failover, GuestLogin, InstancePatch, Migration, NewClone, NewInstance, Profile, Reinstallation,
+    Rename, Start, Stop,
+};
+pub use self::instances::{
+    Instance, InstanceItem, InstanceOrder, InstanceStatus, Parameter, PendingChange,
+};
 pub use self::jobs::{
     Canceled, Failure, Job, JobItem, JobStatus, LogLine, NewJob, Op, Step, StepStatus, Submitted,
+};
+pub use self::networks::{
+    Connection, Direction, LinkMode, Network, NetworkPatch, NewConnection, NewNetwork, Rule,
+    RuleAction, RuleSet, RuleSetPatch,
+};
+pub use self::nodes::{
+    Allocation, Evacuation, Forecast, Group, GroupPatch, NewGroup, Node, NodePatch, NodeRole,
+    Recovery, StoppedInstance, StorageUnit,
+};
+pub use self::notifications::{
+    Incident, MailTls, NewReceiver, NewSilence, Notifications, Receiver, ReceiverKind,
+    ReceiverPatch, Silence,
 };
 pub use self::plan::{Change, LockMode, Plan, PlannedLock, PlannedOp, PlannedStep};
 pub use self::session::{Login, Right, Session};
 pub use self::time::Time;
-pub use self::usage::{NodeLoad, Usage, UsagePoint};
+pub use self::usage::{Period, Usage, UsagePoint};
+pub use self::workflows::{
+    Balancing, RollingReboot, Workflow, WorkflowItem, WorkflowKind, WorkflowLogLine, WorkflowStatus,
+};

@@ -13,6 +13,8 @@ pub struct Plan {
 /// What one opcode would do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PlannedOp {
+    /// Such as `Start instance web1`.
+    pub title: String,
     pub summary: String,
     /// The locks that it would wait for, stage by stage.
     pub locks: Vec<Vec<PlannedLock>>,
@@ -21,7 +23,7 @@ pub struct PlannedOp {
     /// What it would do, in order, if everything succeeds.
     pub steps: Vec<PlannedStep>,
     pub changes: Vec<Change>,
-    /// The summaries of the opcodes that it would submit as further jobs.
+    /// The titles of the opcodes that it would submit as further jobs.
     pub submits: Vec<String>,
 }
 

@@ -5,14 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
-/// How busy a node is now.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct NodeLoad {
-    pub node: String,
-    /// The number of busy CPUs. It is null if the node is down or has not measured yet.
-    pub cpus: Option<f64>,
-}
-
 /// The history of a node or a guest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Usage {
@@ -31,4 +23,12 @@ pub struct UsagePoint {
     pub written_bytes_per_s: u64,
     pub received_bytes_per_s: u64,
     pub sent_bytes_per_s: u64,
+}
+
+/// How far back a history goes: with a point every 30 seconds, or every ten minutes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Period {
+    Hour,
+    Day,
 }

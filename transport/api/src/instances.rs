@@ -1,0 +1,123 @@
+//! Instances, as they are listed and shown.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{Disk, Interface, Parameters, Right, Snapshot, Time};
+
+/// The actual state of an instance, compared with the wanted one. `failed` should run but does not,
+/// `unexpectedly_running` is the opposite, and `offline` must not be started.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum InstanceStatus {
+    Failed,
+    UnexpectedlyRunning,
+    WrongNode,
+    NodeDown,
+    NodeOffline,
+    Unknown,
+    Running,
+    Stopped,
+    StoppedByGuest,
+    Offline,
+}
+
+/// What a list of instances is sorted by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum InstanceOrder {
+    Name,
+    Status,
+    Node,
+    Project,
+    Vcpus,
+    Memory,
+    Disk,
+    CpuUse,
+    MemoryUse,
+}
+
+/// An instance in a list.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct InstanceItem {
+    pub name: String,
+    pub uuid: Uuid,
+    pub status: InstanceStatus,
+    pub project: Option<String>,
+    /// The node that runs it.
+    pub node: String,
+    /// The node with the replicas of its disks.
+    pub secondary_node: Option<String>,
+    /// The group of its node.
+    pub group: String,
+    /// Such as `image:debian-13`.
+    pub os: Option<String>,
+    pub vcpus: u32,
+    pub memory_mib: u64,
+    /// The size of all disks.
+    pub disk_mib: u64,
+    /// The IP addresses of its interfaces.
+    pub addresses: Vec<String>,
+    pub tags: Vec<String>,
+    /// Whether the running guest differs from its configuration.
+    pub needs_restart: bool,
+    /// The number of busy CPUs. It is null until the guest has been measured.
+    pub used_cpus: Option<f64>,
+    /// The memory that the guest occupies on its node.
+    pub used_memory_mib: Option<u64>,
+    /// What the user may do with it.
+    pub right: Right,
+}
+
+/// An instance with its devices and settings.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Instance {
+    #[serde(flatten)]
+    pub item: InstanceItem,
+    pub hypervisor: String,
+    pub disk_template: String,
+    /// Whether a migration has to copy the disks.
+    pub has_local_disks: bool,
+    pub disks: Vec<Disk>,
+    pub interfaces: Vec<Interface>,
+    /// The ISO in the first CD drive: the name of an image, a path or a URL.
+    pub cdrom: Option<String>,
+    /// Oldest first.
+    pub snapshots: Vec<Snapshot>,
+    pub pending_changes: Vec<PendingChange>,
+    pub notes: String,
+    /// Whether requests that would destroy its data are refused.
+    pub protected: bool,
+    /// The other settings that differ from their defaults, such as `start_order`.
+    pub settings: Parameters,
+    pub hypervisor_parameters: Vec<Parameter>,
+    pub backend_parameters: Vec<Parameter>,
+    /// Its own public ones.
+    pub os_parameters: Parameters,
+    pub last_backup: Option<Time>,
+    pub created: Time,
+    pub modified: Time,
+}
+
+/// The effective value of a parameter.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Parameter {
+    pub name: String,
+    pub value: String,
+    /// Whether the value is inherited.
+    pub is_default: bool,
+}
+
+/// A change that takes effect when the guest restarts.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PendingChange {
+    /// Such as `be/vcpus`, `hv/acpi`, `disk/1` or `nic/0/mac`.
+    pub name: String,
+    /// Empty if the guest has no such value.
+    pub running: String,
+    /// Empty if it will have none.
+    pub configured: String,
+}

@@ -1,0 +1,134 @@
+//! Networks and firewall rule sets.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// A network from which interfaces get their addresses and their link.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Network {
+    pub name: String,
+    pub uuid: Uuid,
+    pub subnet: Option<String>,
+    pub gateway: Option<String>,
+    pub subnet6: Option<String>,
+    pub gateway6: Option<String>,
+    pub name_servers: Vec<String>,
+    pub search_domains: Vec<String>,
+    pub mtu: Option<u32>,
+    pub free_addresses: u64,
+    /// They apply to all of its interfaces, in this order.
+    pub rule_sets: Vec<String>,
+    /// Members do not see them.
+    pub connections: Vec<Connection>,
+}
+
+/// How the nodes of a group reach a network.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Connection {
+    pub group: String,
+    pub mode: LinkMode,
+    pub link: String,
+    pub vlan: String,
+}
+
+/// How an interface is connected on its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkMode {
+    Bridged,
+    Routed,
+    Openvswitch,
+}
+
+/// Lets the instances of a group use a network.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewConnection {
+    pub mode: LinkMode,
+    /// The bridge, switch or routing table.
+    pub link: String,
+    #[serde(default)]
+    pub vlan: String,
+}
+
+/// A network. Instances can use it once it is connected to their group.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewNetwork {
+    pub name: String,
+    /// Such as `192.0.2.0/24`.
+    pub subnet: Option<String>,
+    pub gateway: Option<String>,
+    pub subnet6: Option<String>,
+    pub gateway6: Option<String>,
+    #[serde(default)]
+    pub name_servers: Vec<String>,
+    #[serde(default)]
+    pub search_domains: Vec<String>,
+    pub mtu: Option<u32>,
+    /// Addresses, or ranges `FIRST-LAST`, that no instance gets.
+    #[serde(default)]
+    pub reserved: Vec<String>,
+}
+
+/// Changes to a network. The text `none` removes an address or a subnet.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct NetworkPatch {
+    pub gateway: Option<String>,
+    pub subnet6: Option<String>,
+    pub gateway6: Option<String>,
+    pub name_servers: Option<Vec<String>>,
+    pub search_domains: Option<Vec<String>>,
+    /// 0 leaves it to the guests.
+    pub mtu: Option<u32>,
+    pub add_reserved: Vec<String>,
+    pub remove_reserved: Vec<String>,
+    pub rule_sets: Option<Vec<String>>,
+}
+
+/// Firewall rules. The first that matches decides; other incoming connections are dropped.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RuleSet {
+    pub name: String,
+    pub rules: Vec<Rule>,
+}
+
+/// Replaces the rules of a set.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RuleSetPatch {
+    pub rules: Vec<Rule>,
+}
+
+/// A firewall rule. A field that is null matches everything.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Rule {
+    pub direction: Direction,
+    pub action: RuleAction,
+    /// `tcp`, `udp`, `icmp` or a number.
+    pub protocol: Option<String>,
+    /// The destination, such as `22` or `8000-8080`.
+    pub ports: Option<String>,
+    /// The subnet of the other side.
+    pub peer: Option<String>,
+}
+
+/// As the guest sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Direction {
+    In,
+    Out,
+}
+
+/// What happens to a packet that matches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleAction {
+    Accept,
+    Drop,
+}
