@@ -1,8 +1,10 @@
 //! Authentication, sessions and per-user rate limits.
 //!
-//! A login only establishes identity. Rights are looked up in the users file for each request, so
-//! a change to the file also applies to existing sessions and open streams.
+//! A login only establishes identity. Rights are looked up for each request, in the users file or
+//! in the cluster's accounts, so a change also applies to existing sessions and open streams.
 
+pub(crate) mod accounts;
+mod caller;
 pub(crate) mod cookies;
 pub(crate) mod oidc;
 pub(crate) mod rights;
@@ -15,16 +17,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
+use gantry_client::Client;
+use gantry_model::accounts::{TOKEN_PREFIX, Token};
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use self::accounts::{AccountsCopy, Freshness};
+pub(crate) use self::caller::{Caller, Credential};
+use self::caller::{invalid_token, login_ended};
 use self::oidc::{Grant, Oidc};
-use self::rights::{Level, Rights};
+use self::rights::Right;
 use self::throttle::Throttle;
-use self::users::{Password, Users};
+use self::users::{Password, Users, hash_password};
 use crate::files::WatchedFile;
 use crate::response::{ApiError, ApiResult};
 use crate::server::rate_limit_address;
@@ -47,44 +54,6 @@ const CONCURRENT_VERIFICATIONS_MAX: usize = 2;
 /// How often an open stream checks that its user still has the required rights.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How a user has logged in.
-#[derive(Clone)]
-enum Credential {
-    Anonymous,
-    /// Valid as long as the users file contains this password.
-    Password(Password),
-    Provider(Arc<Grant>),
-}
-
-/// A user, with the rights at the time of the request.
-#[derive(Clone)]
-pub(crate) struct Caller {
-    /// Names of OIDC users start with `oidc:`, which no name of a local user can.
-    pub(crate) name: String,
-    pub(crate) rights: Rights,
-    credential: Credential,
-    session: Option<[u8; 32]>,
-}
-
-impl Caller {
-    pub(crate) fn anonymous() -> Self {
-        Self::new("anonymous:".to_owned(), Credential::Anonymous)
-    }
-
-    fn new(name: String, credential: Credential) -> Self {
-        Self { name, rights: Rights::default(), credential, session: None }
-    }
-
-    pub(crate) fn is_anonymous(&self) -> bool {
-        matches!(self.credential, Credential::Anonymous)
-    }
-
-    /// The user name that jobs record. The suffix distinguishes it from a Unix account on a node.
-    pub(crate) fn author(&self) -> String {
-        format!("{}@api", self.name)
-    }
-}
-
 /// Limits one user's concurrent requests and streams.
 struct UserPermits {
     requests: Arc<Semaphore>,
@@ -93,6 +62,7 @@ struct UserPermits {
 
 pub(crate) struct Access {
     users: WatchedFile<Users>,
+    pub(crate) accounts: AccountsCopy,
     pub(crate) oidc: Option<Oidc>,
     allows_anonymous: bool,
     /// The expiry time and user of each session, keyed by the hash of its cookie.
@@ -140,19 +110,25 @@ fn wrong_login() -> ApiError {
 }
 
 impl Access {
-    pub(crate) fn new(options: &Options) -> Result<Self, GatewayError> {
+    pub(crate) fn new(client: Client, options: &Options) -> Result<Self, GatewayError> {
         let oidc = options.oidc.clone().map(|oidc| Oidc::new(oidc, &options.directory));
         let users = WatchedFile::new(options.directory.join(users::FILE));
         if options.listen.is_some() {
             // Log problems with the users file at startup, not only at the first login.
             users.get(Users::read);
         }
-        Ok(Self::from_parts(users, oidc.transpose()?, options.allows_anonymous))
+        Ok(Self::from_parts(client, users, oidc.transpose()?, options.allows_anonymous))
     }
 
-    fn from_parts(users: WatchedFile<Users>, oidc: Option<Oidc>, allows_anonymous: bool) -> Self {
+    fn from_parts(
+        client: Client,
+        users: WatchedFile<Users>,
+        oidc: Option<Oidc>,
+        allows_anonymous: bool,
+    ) -> Self {
         Self {
             users,
+            accounts: AccountsCopy::new(client),
             oidc,
             allows_anonymous,
             sessions: Mutex::default(),
@@ -184,39 +160,21 @@ impl Access {
         let key = cookies::SESSION.read(headers).map(|token| sha256(&[token.as_bytes()]));
         let caller =
             key.and_then(|key| self.sessions.lock().get(&key).map(|(_, caller)| caller.clone()));
-        self.revalidate(&caller.unwrap_or_else(Caller::anonymous)).await
+        self.validate(&caller.unwrap_or_else(Caller::anonymous), Freshness::Current).await
     }
 
     /// Checks that the login is still valid and returns the caller with its current rights.
     pub(crate) async fn revalidate(&self, caller: &Caller) -> ApiResult<Caller> {
-        let ended = || ApiError::unauthorized("the login has ended; log in again");
+        self.validate(caller, Freshness::Recent).await
+    }
+
+    async fn validate(&self, caller: &Caller, freshness: Freshness) -> ApiResult<Caller> {
         let is_open =
             |key| self.sessions.lock().get(key).is_some_and(|(expiry, _)| *expiry > Instant::now());
         if !caller.session.as_ref().is_none_or(is_open) {
-            return Err(ended());
+            return Err(login_ended());
         }
-        let rights = match (&caller.credential, &self.oidc) {
-            (Credential::Anonymous, _) if self.allows_anonymous => Rights::anonymous(),
-            (Credential::Password(password), _) => {
-                let users = self.users.get(Users::read);
-                let user = users.local.get(&caller.name).filter(|(stored, _)| stored == password);
-                user.ok_or_else(ended)?.1.clone()
-            }
-            (Credential::Provider(grant), Some(oidc)) => {
-                let names = oidc.current_names(grant).await?;
-                let users = self.users.get(Users::read);
-                let mut rights = Rights::default();
-                for granted in names.iter().filter_map(|name| users.oidc.get(name)) {
-                    rights.add(granted);
-                }
-                if rights.highest_level().is_none() {
-                    let text = format!("{} has no rights in this cluster", caller.name);
-                    return Err(ApiError::forbidden(text));
-                }
-                rights
-            }
-            _ => return Err(ApiError::unauthorized("this request needs a login")),
-        };
+        let rights = self.look_up_rights(caller, freshness).await?;
         Ok(Caller { rights, ..caller.clone() })
     }
 
@@ -252,18 +210,20 @@ impl Access {
         let find_cached = async || {
             let caller = self.verified.lock().get(&key).cloned();
             match caller {
-                Some(caller) => match self.revalidate(&caller).await {
+                Some(caller) => match self.validate(&caller, Freshness::Current).await {
                     Err(error) if error.code == "unauthorized" => Ok(None),
                     result => result.map(Some),
                 },
                 None => Ok(None),
             }
         };
-        let refund_guess = self.begin_guess(name, from)?;
+        // Checking a known login can wait for the master. Concurrent requests with it must not use
+        // up the guesses meanwhile.
+        self.begin_guess(name, from)?();
         if let Some(caller) = find_cached().await? {
-            refund_guess();
             return Ok(caller);
         }
+        let refund_guess = self.begin_guess(name, from)?;
         // The guess stays counted if the client disconnects, because the delay has told it that the
         // credentials are not cached. Concurrent requests with the same credentials count once.
         let pending_guard =
@@ -313,33 +273,35 @@ impl Access {
             return Err(wrong_login());
         }
         let check = async |permit: OwnedSemaphorePermit| {
-            let users = self.users.get(Users::read);
-            let stored = users.local.get(name).map(|(password, _)| password);
-            // Always compute an Argon2 hash if any user has one, so that the response time does
-            // not reveal whether the name exists.
-            let any_argon2 = users
-                .local
-                .values()
-                .map(|(password, _)| password)
-                .find(|password| matches!(password, Password::Argon2(_)));
-            let password = stored.or(any_argon2).ok_or_else(wrong_login)?.clone();
+            let (password, credential) = self.find_password(name).await?.unzip();
             let user = name.to_owned();
             let attempt = candidate.to_owned();
-            let decoy = any_argon2.filter(|_| !matches!(password, Password::Argon2(_))).cloned();
             // Hashing cannot be canceled, so it keeps its permit even if the client disconnects.
             let compare = move || {
-                std::hint::black_box(decoy.map(|decoy| decoy.verify(&user, &attempt)));
-                (password.verify(&user, &attempt), permit)
+                // The response time must not reveal whether the name exists.
+                if !matches!(password, Some(Password::Argon2(_))) {
+                    std::hint::black_box(hash_password(&attempt));
+                }
+                (password.is_some_and(|password| password.verify(&user, &attempt)), permit)
             };
             let is_correct =
                 tokio::task::spawn_blocking(compare).await.is_ok_and(|result| result.0);
-            let password = stored.filter(|_| is_correct).ok_or_else(wrong_login)?;
-            Ok(Caller::new(name.to_owned(), Credential::Password(password.clone())))
+            let credential = credential.filter(|_| is_correct).ok_or_else(wrong_login)?;
+            Ok(Caller::new(name.to_owned(), credential))
         };
         self.verify(name, candidate, from, check).await
     }
 
     async fn authenticate_token(&self, token: &str, from: IpAddr) -> ApiResult<Caller> {
+        // Its secret cannot be guessed, so failures need no limit.
+        if token.starts_with(TOKEN_PREFIX) {
+            let hash = Token::hash_secret(token);
+            let accounts = self.accounts.get(Freshness::Current).await?;
+            let token = accounts.tokens.iter().find(|token| token.secret_hash == hash);
+            let token = token.ok_or_else(invalid_token)?;
+            let caller = Caller::new(token.user.to_string(), Credential::Token(token.id));
+            return self.revalidate(&caller).await;
+        }
         let no_provider = || ApiError::unauthorized("this gateway has no OIDC provider");
         let oidc = self.oidc.as_ref().ok_or_else(no_provider)?;
         let check = async |_permit| Ok(Self::caller_from_grant(oidc.accept(token).await?));
@@ -362,6 +324,16 @@ impl Access {
 
     fn caller_from_grant(grant: Grant) -> Caller {
         Caller::new(format!("oidc:{}", grant.user), Credential::Provider(Arc::new(grant)))
+    }
+
+    /// Runs the slow hash of a new password, within the limit for the checks of passwords.
+    pub(crate) async fn run_hash<T: Send + 'static>(
+        &self,
+        hash: impl FnOnce() -> T + Send + 'static,
+    ) -> ApiResult<T> {
+        let permit = Arc::clone(&self.password_verifications).acquire_owned().await;
+        let hashing = tokio::task::spawn_blocking(move || (hash(), permit));
+        Ok(hashing.await.map_err(ApiError::internal)?.0)
     }
 
     /// Starts a session and returns the value of the `Set-Cookie` header.
@@ -398,7 +370,7 @@ impl Access {
     ) -> Option<String> {
         let name =
             in_body.map(str::to_owned).or(parse_basic_credentials(headers).map(|(name, _)| name));
-        name.filter(|name| self.users.get(Users::read).local.contains_key(name))
+        name.filter(|name| self.is_in_file(name) || self.accounts.has_user(name))
     }
 
     /// Returns whether a denied request may be logged. One address must not be able to push other
@@ -409,21 +381,25 @@ impl Access {
 
     /// Counts a change or a read-only job against the user's rate limit.
     pub(crate) fn count_change(&self, caller: &Caller) -> ApiResult<()> {
-        let throttle = if caller.rights.has(Level::Write) {
-            &self.writer_changes
-        } else {
-            &self.other_changes
-        };
-        if throttle.take(&caller.name) {
+        if self.change_throttle(caller).take(&caller.name) {
             Ok(())
         } else {
             Err(ApiError::too_many_requests("too many changes in a short time; slow down"))
         }
     }
 
+    /// Takes back the count for a check whose change is counted too.
+    pub(crate) fn refund_change(&self, caller: &Caller) {
+        self.change_throttle(caller).refund(&caller.name);
+    }
+
+    fn change_throttle(&self, caller: &Caller) -> &Throttle<String> {
+        if caller.rights.has(Right::Write) { &self.writer_changes } else { &self.other_changes }
+    }
+
     fn with_permits<T>(&self, caller: &Caller, pick: impl FnOnce(&UserPermits) -> T) -> T {
         // The master allows 128 concurrent queries per client, and no user may use them all.
-        let is_trusted = caller.rights.has(Level::Read);
+        let is_trusted = caller.rights.has(Right::Read);
         let (n_requests, n_streams) = if is_trusted { (16, 4_096) } else { (4, 64) };
         let new = || UserPermits {
             requests: Arc::new(Semaphore::new(n_requests)),
@@ -452,12 +428,35 @@ impl Access {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
+    use futures_util::future::BoxFuture;
+    use gantry_wire::{AskError, Envelope};
 
     use super::*;
 
+    struct NoMaster;
+
+    impl gantry_client::Transport for NoMaster {
+        fn ask(
+            &self,
+            _: Envelope,
+            _: gantry_wire::Access,
+        ) -> BoxFuture<'static, Result<bytes::Bytes, AskError>> {
+            std::future::pending().boxed()
+        }
+
+        fn describe(&self) -> String {
+            "no master".to_owned()
+        }
+
+        fn close(&self, _: Duration) -> BoxFuture<'static, ()> {
+            async {}.boxed()
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn guess_counts_even_if_client_disconnects_before_verification() {
-        let access = Access::from_parts(WatchedFile::new("absent".into()), None, false);
+        let client = Client::with_transport(Arc::new(NoMaster));
+        let access = Access::from_parts(client, WatchedFile::new("absent".into()), None, false);
         let _busy =
             access.password_verifications.acquire_many(CONCURRENT_VERIFICATIONS_MAX as u32).await;
         let guess = |n: u8| {

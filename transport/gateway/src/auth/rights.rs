@@ -1,29 +1,12 @@
-//! User rights, parsed from the options in the users file.
+//! The rights of a user, from the users file or from the cluster's accounts.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// An access level. Each level includes the previous ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Level {
-    /// The lists of API version 2, which Ganeti shows without a login.
-    List,
-    Read,
-    /// Start, stop and reboot instances, and use their consoles.
-    Operate,
-    /// Full access, which is equivalent to root on all nodes.
-    Write,
-}
-
-impl Level {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::List => "list",
-            Self::Read => "read",
-            Self::Operate => "operate",
-            Self::Write => "write",
-        }
-    }
-}
+pub(crate) use gantry_model::accounts::Right;
+use gantry_model::accounts::{Accounts, Token, UserName};
+use gantry_model::names::ProjectName;
+use gantry_model::units::Timestamp;
 
 /// The instances that a right applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,36 +34,98 @@ pub(crate) struct Subject {
     pub(crate) uuid: String,
     pub(crate) tags: Vec<String>,
     pub(crate) group: String,
+    pub(crate) project: Option<ProjectName>,
+}
+
+/// A user's right in a project.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Membership {
+    pub(crate) right: Right,
+    /// The account that has it. For a user of the provider, this can be a group.
+    pub(crate) account: UserName,
+    /// Older jobs belong to an earlier project with the same name.
+    pub(crate) project_created: Timestamp,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rights {
     /// The cluster-wide level. `None` for a user who has access only to some instances.
-    pub(crate) cluster_level: Option<Level>,
-    scoped: Vec<(Level, Scope)>,
+    pub(crate) cluster_level: Option<Right>,
+    scoped: Vec<(Right, Scope)>,
+    pub(crate) projects: BTreeMap<ProjectName, Membership>,
 }
 
 impl Rights {
     pub(crate) fn anonymous() -> Self {
-        Self { cluster_level: Some(Level::List), scoped: Vec::new() }
+        Self { cluster_level: Some(Right::List), ..Self::default() }
     }
 
-    pub(crate) fn has(&self, level: Level) -> bool {
+    /// The rights of an account; none if it does not exist.
+    pub(super) fn of_account(accounts: &Accounts, name: &UserName) -> Self {
+        let projects = accounts.projects.iter().filter_map(|(project_name, project)| {
+            let right = project.members.get(name)?.right();
+            let membership =
+                Membership { right, account: name.clone(), project_created: project.created };
+            Some((project_name.clone(), membership))
+        });
+        let cluster_level = accounts.users.get(name).and_then(|user| user.right);
+        Self { cluster_level, scoped: Vec::new(), projects: projects.collect() }
+    }
+
+    /// The rights that both a token and its user have.
+    pub(super) fn of_token(accounts: &Accounts, token: &Token) -> Self {
+        let mut rights = Self::of_account(accounts, &token.user);
+        let everywhere = rights.cluster_level.min(Some(token.right));
+        // Without `write`, an administrator's token acts as a member.
+        let is_only_member = token.project.is_some() || everywhere == Some(Right::Manage);
+        let inherited = everywhere.filter(|_| is_only_member);
+        let projects = accounts
+            .projects
+            .iter()
+            .filter(|(name, _)| token.project.as_ref().is_none_or(|only| only == *name));
+        let projects = projects.filter_map(|(name, project)| {
+            let own = rights.projects.get(name).map(|membership| membership.right);
+            let right = own.max(inherited)?.min(token.right).min(Right::Manage);
+            let account = token.user.clone();
+            Some((name.clone(), Membership { right, account, project_created: project.created }))
+        });
+        rights.projects = projects.collect();
+        rights.cluster_level = match everywhere {
+            _ if token.project.is_some() => None,
+            Some(Right::Manage) => Some(Right::Operate),
+            right => right,
+        };
+        rights
+    }
+
+    /// The user's membership in a project, if it gives at least `right`.
+    pub(crate) fn membership(&self, project: &ProjectName, right: Right) -> Option<&Membership> {
+        self.projects.get(project).filter(|membership| membership.right >= right)
+    }
+
+    /// The right for the instances of a project.
+    pub(crate) fn level_in(&self, project: &ProjectName) -> Option<Right> {
+        self.projects.get(project).map(|membership| membership.right).max(self.cluster_level)
+    }
+
+    pub(crate) fn has(&self, level: Right) -> bool {
         self.cluster_level >= Some(level)
     }
 
     /// The highest level for any instance.
-    pub(crate) fn highest_level(&self) -> Option<Level> {
-        self.scoped.iter().map(|(level, _)| *level).max().max(self.cluster_level)
+    pub(crate) fn highest_level(&self) -> Option<Right> {
+        let in_projects = self.projects.values().map(|membership| membership.right);
+        self.scoped.iter().map(|(level, _)| *level).chain(in_projects).max().max(self.cluster_level)
     }
 
-    pub(crate) fn level_for(&self, instance: &Subject) -> Option<Level> {
+    pub(crate) fn level_for(&self, instance: &Subject) -> Option<Right> {
         let levels = self
             .scoped
             .iter()
             .filter(|(_, scope)| scope.contains(instance))
             .map(|(level, _)| *level);
-        levels.max().max(self.cluster_level)
+        let in_project = instance.project.as_ref().and_then(|project| self.level_in(project));
+        levels.chain(in_project).max().max(self.cluster_level)
     }
 
     /// The first scope that grants the highest level for the instance.
@@ -92,6 +137,11 @@ impl Rights {
     pub(crate) fn add(&mut self, other: &Self) {
         self.cluster_level = self.cluster_level.max(other.cluster_level);
         self.scoped.extend_from_slice(&other.scoped);
+        for (project, membership) in &other.projects {
+            if self.membership(project, membership.right).is_none() {
+                self.projects.insert(project.clone(), membership.clone());
+            }
+        }
     }
 }
 
@@ -115,7 +165,7 @@ impl FromStr for Rights {
         for option in options.split(',').map(str::trim) {
             let (word, scope) =
                 option.split_once(':').map_or((option, None), |(word, scope)| (word, Some(scope)));
-            let levels = [Level::List, Level::Read, Level::Operate, Level::Write];
+            let levels = [Right::List, Right::Read, Right::Operate, Right::Write];
             let level = levels.into_iter().find(|level| level.as_str() == word);
             let level = level
                 .ok_or(format!("{word:?} is not a right; choose list, read, operate or write"))?;
@@ -123,9 +173,9 @@ impl FromStr for Rights {
                 rights.cluster_level = rights.cluster_level.max(Some(level));
                 continue;
             };
-            if level == Level::Write {
+            if level == Right::Write {
                 return Err("write cannot be limited to some instances, because a user who can \
-                            change an instance controls its node; use operate"
+                            change an instance controls its node; use operate, or a project"
                     .to_owned());
             }
             let is_value = |(_, value): &(&str, &str)| {
@@ -173,10 +223,10 @@ mod tests {
                 ..Subject::default()
             })
         };
-        assert_eq!(level_for("owner:ann", "prod"), Some(Level::Operate));
-        assert_eq!(level_for("owner:anna", "dev"), Some(Level::Read));
+        assert_eq!(level_for("owner:ann", "prod"), Some(Right::Operate));
+        assert_eq!(level_for("owner:anna", "dev"), Some(Right::Read));
         assert_eq!(level_for("owner", "prod"), None);
-        assert!(!rights.has(Level::List));
+        assert!(!rights.has(Right::List));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use argon2::{Argon2, PasswordHasher as _, PasswordVerifier as _};
+use gantry_model::accounts::PasswordHash;
 use gantry_wire::hex;
 use md5::{Digest as _, Md5};
 use subtle::ConstantTimeEq as _;
@@ -22,7 +23,7 @@ pub(crate) const REALM: &str = "Ganeti Remote API";
 const OIDC_PLACEHOLDER: &str = "{oidc}";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Password {
+pub(crate) enum Password {
     Plain(String),
     Ha1(String),
     Argon2(String),
@@ -115,7 +116,9 @@ impl Users {
     pub(super) fn read(path: &Path, content: io::Result<Vec<u8>>, _last: Option<&Self>) -> Self {
         let path = path.display();
         let content = content.unwrap_or_else(|error| {
-            tracing::warn!(%path, %error, "nobody can log in; see `gantry gateway add-user`");
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%path, %error, "the users in this file cannot log in");
+            }
             Vec::new()
         });
         let (users, problems) = Self::parse(&String::from_utf8_lossy(&content));
@@ -124,6 +127,14 @@ impl Users {
         }
         users
     }
+}
+
+/// Hashes a password with Argon2 and a random salt. It takes tens of milliseconds.
+#[must_use]
+pub fn hash_password(password: &str) -> PasswordHash {
+    let salt = uuid::Uuid::new_v4();
+    let hash = Argon2::default().hash_password_with_salt(password.as_bytes(), salt.as_bytes());
+    PasswordHash(hash.expect("Argon2 takes passwords of up to 4 GiB").to_string())
 }
 
 /// A change to one entry of the users file.
@@ -185,12 +196,7 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
         UserChange::Set { password, rights } => {
             let rights = rights.replace(char::is_control, " ");
             check_user(name, password.is_none(), &rights)?;
-            let hash = |password: String| {
-                Argon2::default()
-                    .hash_password_with_salt(password.as_bytes(), uuid::Uuid::new_v4().as_bytes())
-            };
-            let hash = password.map(hash).transpose();
-            let hash = hash.map_err(|error| GatewayError::Input(error.to_string()))?;
+            let hash = password.map(|password| hash_password(&password).0);
             let password =
                 hash.map_or(OIDC_PLACEHOLDER.to_owned(), |hash| format!("{{argon2}}{hash}"));
             files::make_directory(directory, 0o700)?;
@@ -259,7 +265,7 @@ pub fn list_users(directory: &Path) -> Result<Vec<ListedUser>, GatewayError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::rights::Level;
+    use super::super::rights::Right;
     use super::*;
 
     // covers: X3
@@ -273,7 +279,7 @@ mod tests {
         for (name, (password, _)) in &users.local {
             assert!(password.verify(name, "secret") && !password.verify(name, "secre"), "{name}");
         }
-        assert!(users.local["c"].1.has(Level::Write) && !users.local["a"].1.has(Level::Read));
+        assert!(users.local["c"].1.has(Right::Write) && !users.local["a"].1.has(Right::Read));
     }
 
     // covers: X4
