@@ -1,6 +1,5 @@
 //! Caches for expensive responses. A cached table is never older than the request for it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
 
+use crate::instance_table::InstanceTable;
 use crate::response::{ApiError, ApiResult};
 
 /// The timeout for computing a cached value. It is longer than any request waits. Without it, a job
@@ -20,24 +20,27 @@ const COMPUTE_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Caches {
     /// The response to `/2/instances?bulk=1`.
     pub(crate) instances: StampCache<Bytes>,
-    /// The number of instances with each status.
-    pub(crate) counts: StampCache<BTreeMap<String, u64>>,
+    pub(crate) v2_instances: InstanceTable<crate::v2::objects::RenderedInstance>,
+    pub(crate) v3_instances: InstanceTable<crate::v3::instances::ListedInstance>,
+    pub(crate) loads: crate::v3::usage::LatestLoads,
     pub(crate) usage: TtlCache<Arc<Vec<crate::v3::usage::NodeWithUsage>>>,
     pub(crate) operating_systems: TtlCache<Value>,
     pub(crate) configuration: StampCache<Arc<crate::compat::Configuration>>,
-    /// Balancing uses all CPUs, so only one search runs at a time.
-    pub(crate) balancing: Arc<Semaphore>,
+    /// Balancing and simulating take much CPU time, so only one of them runs at a time.
+    pub(crate) computing: Arc<Semaphore>,
 }
 
 impl Default for Caches {
     fn default() -> Self {
         Self {
             instances: StampCache::default(),
-            counts: StampCache::default(),
+            v2_instances: InstanceTable::default(),
+            v3_instances: InstanceTable::default(),
+            loads: Default::default(),
             usage: TtlCache::default(),
             operating_systems: TtlCache::default(),
             configuration: StampCache::default(),
-            balancing: Arc::new(Semaphore::new(1)),
+            computing: Arc::new(Semaphore::new(1)),
         }
     }
 }

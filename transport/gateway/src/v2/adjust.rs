@@ -106,11 +106,11 @@ pub(crate) async fn reinstall(call: Call) -> ApiResult {
     rename(&mut fields, &[("os", "os_type")])?;
     fields.extend(name.clone());
     let mut ops = vec![
-        build_opcode(&call, "OP_INSTANCE_SHUTDOWN", name.clone())?,
-        build_opcode(&call, "OP_INSTANCE_REINSTALL", fields)?,
+        build_opcode("OP_INSTANCE_SHUTDOWN", name.clone())?,
+        build_opcode("OP_INSTANCE_REINSTALL", fields)?,
     ];
     if start {
-        ops.push(build_opcode(&call, "OP_INSTANCE_STARTUP", name)?);
+        ops.push(build_opcode("OP_INSTANCE_STARTUP", name)?);
     }
     // A dry run must not stop the instance.
     let is_dry_run = ops[1].common.dry_run;
@@ -133,5 +133,5 @@ pub(crate) async fn prepare_export(call: Call) -> ApiResult {
         return Err(ApiError::bad_request(text));
     }
     let fields = json!({ "instance_name": call.name(), "preview": true, "dry_run": true });
-    submit(&call, vec![build_opcode(&call, "OP_BACKUP_PREPARE", body_fields(&fields)?)?]).await
+    submit(&call, vec![build_opcode("OP_BACKUP_PREPARE", body_fields(&fields)?)?]).await
 }

@@ -7,7 +7,7 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use super::objects::{keys, write_object};
-use crate::auth::rights::Level;
+use crate::auth::rights::Right;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult, JSON, python_json_response};
 use crate::submit::body_fields;
@@ -18,13 +18,13 @@ use crate::{response, tables};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn show(call: Call) -> ApiResult {
-    let job = query_visible_job(&call, Level::List).await?.id;
+    let job = query_visible_job(&call, Right::List).await?.id;
     let keys = [keys(Resource::Job), vec!["oplog", "opresult"]].concat();
     let query = tables::table_query(Resource::Job, &keys, vec![job.to_string()], None);
     let mut out = Vec::new();
     // Results and logs contain data that the `list` right does not give access to.
     let sees_all =
-        call.caller.rights.has(Level::Read) || query_visible_job(&call, Level::Read).await.is_ok();
+        call.caller.rights.has(Right::Read) || query_visible_job(&call, Right::Read).await.is_ok();
     for mut object in tables::to_objects(tables::query_table(&call.client, &query).await?) {
         for (key, blank) in [("opresult", Value::Null), ("oplog", json!([]))] {
             if let Some(per_op) = object[key].as_array_mut().filter(|_| !sees_all) {
@@ -64,7 +64,7 @@ pub(crate) async fn wait(mut call: Call) -> ApiResult {
         previous_log_serial: Option<u64>,
     }
     let _permit = call.gateway.access.acquire_stream_permit(&call.caller)?;
-    let job = query_visible_job(&call, Level::Read).await?.id;
+    let job = query_visible_job(&call, Right::Read).await?.id;
     let request: WaitRequest =
         serde::Deserialize::deserialize(&call.body).map_err(ApiError::bad_request)?;
     let known = json!(request.previous_job_info);
@@ -73,7 +73,7 @@ pub(crate) async fn wait(mut call: Call) -> ApiResult {
         tables::wait_for_job(&call.client, job, &request.fields, &known, log_after, WAIT_TIMEOUT)
             .await?;
     call.caller = call.gateway.access.revalidate(&call.caller).await?;
-    query_visible_job(&call, Level::Read).await?;
+    query_visible_job(&call, Right::Read).await?;
     Ok(python_json_response(&json!(
         change.map(|[info, log]| json!({ "job_info": info, "log_entries": log }))
     )))

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use gantry_client::Client;
 use gantry_model::config::DiskTemplate;
-use gantry_model::messages::QueryTable;
-use gantry_model::query::Resource;
+use gantry_model::query::{Resource, Table};
 use serde_json::{Value, json};
 
-use crate::auth::rights::Level;
+use crate::auth::rights::{Right, Subject};
 use crate::call::Call;
+use crate::instance_table::Row;
 use crate::response;
 use crate::response::{ApiError, ApiResult, JSON, python_json_response, write_python_json};
 use crate::tables::{self, table_query, text};
@@ -93,37 +93,60 @@ pub(super) fn write_object(out: &mut Vec<u8>, keys: &[&str], object: &Value) {
     out.push(b'}');
 }
 
-/// Renders all objects, or those whose UUID is in `only`. Only one part of a long table is in
-/// memory at a time.
-async fn render_bulk(
-    client: &Client,
-    resource: Resource,
-    only: Option<BTreeSet<String>>,
-) -> ApiResult<Bytes> {
+/// An instance as `/2/instances?bulk=1` shows it.
+pub(crate) struct RenderedInstance {
+    subject: Subject,
+    json: Box<[u8]>,
+}
+
+impl Row for RenderedInstance {
+    fn fields() -> Vec<&'static str> {
+        let fields = keys(Resource::Instance).into_iter().chain(tables::SUBJECT_FIELDS);
+        BTreeSet::from_iter(fields).into_iter().collect()
+    }
+
+    fn parse(table: Table) -> ApiResult<Vec<Self>> {
+        let keys = keys(Resource::Instance);
+        let rows = tables::to_objects(table).map(|object| Self {
+            subject: tables::to_subject(&object),
+            json: render(Resource::Instance, &keys, object),
+        });
+        Ok(rows.collect())
+    }
+
+    fn subject(&self) -> &Subject {
+        &self.subject
+    }
+}
+
+fn render(resource: Resource, keys: &[&str], mut object: Value) -> Box<[u8]> {
+    let mut out = Vec::new();
+    adapt_for_ganeti(resource, &mut object);
+    write_object(&mut out, keys, &object);
+    out.into()
+}
+
+fn join_as_list<'a>(objects: impl Iterator<Item = &'a [u8]>) -> Bytes {
+    let separated = objects.flat_map(|object| [b", ", object]).skip(1);
+    let parts = [b"[".as_slice()].into_iter().chain(separated).chain([b"]\n".as_slice()]);
+    Vec::from_iter(parts).concat().into()
+}
+
+/// Renders all objects. Only one page of a long table is in memory as values.
+async fn render_bulk(client: &Client, resource: Resource) -> ApiResult<Bytes> {
     let mut query = table_query(resource, &fields(resource), Vec::new(), None);
-    let mut out = vec![b'['];
-    let only = std::sync::Arc::new(only);
+    let mut objects = Vec::new();
     loop {
-        let mut part = client.query_table_page(&query).await?;
-        let from = part.rest.take();
-        let only = only.clone();
-        let render = move || {
+        let mut page = client.query_table_page(&query).await?;
+        query.from = page.rest.take();
+        let rendering = tokio::task::spawn_blocking(move || {
             let keys = keys(resource);
-            let is_wanted =
-                |row: &Value| only.iter().all(|only| only.contains(&text(&row["uuid"])));
-            for mut object in tables::to_objects(part).filter(is_wanted) {
-                out.extend_from_slice(if out.len() > 1 { b", " } else { b"" });
-                adapt_for_ganeti(resource, &mut object);
-                write_object(&mut out, &keys, &object);
-            }
-            out
-        };
-        out = tokio::task::spawn_blocking(render).await.map_err(ApiError::internal)?;
-        if from.is_none() {
-            out.extend_from_slice(b"]\n");
-            return Ok(out.into());
+            Vec::from_iter(tables::to_objects(page).map(|object| render(resource, &keys, object)))
+        });
+        objects.extend(rendering.await.map_err(ApiError::internal)?);
+        if query.from.is_none() {
+            return Ok(join_as_list(objects.iter().map(AsRef::as_ref)));
         }
-        query = QueryTable { from, ..query };
     }
 }
 
@@ -140,7 +163,7 @@ fn respond_with_links(resource: Resource, mut ids: Vec<Value>) -> ApiResult {
 
 pub(crate) async fn list(call: Call, resource: Resource) -> ApiResult {
     if call.flag("bulk") {
-        return Ok(response::bytes(JSON, render_bulk(&call.client, resource, None).await?));
+        return Ok(response::bytes(JSON, render_bulk(&call.client, resource).await?));
     }
     let key = match resource {
         Resource::Job => "id",
@@ -152,43 +175,25 @@ pub(crate) async fn list(call: Call, resource: Resource) -> ApiResult {
 }
 
 pub(crate) async fn list_instances(call: Call) -> ApiResult {
-    let client = &call.client;
-    let resource = Resource::Instance;
-    if !call.caller.rights.has(Level::List) {
-        let visible_instances = async || {
-            let subjects =
-                tables::query_subjects_by_name(client, Vec::new(), None).await?.into_iter();
-            Ok::<_, ApiError>(
-                subjects.filter(|subject| call.caller.rights.level_for(subject).is_some()),
-            )
-        };
-        if !call.flag("bulk") {
-            return respond_with_links(
-                resource,
-                visible_instances().await?.map(|subject| subject.name.into()).collect(),
-            );
-        }
-        let mut only = BTreeSet::from_iter(visible_instances().await?.map(|subject| subject.uuid));
-        // An instance that changes owner meanwhile must not be shown. The set shrinks each round.
-        loop {
-            let body = render_bulk(client, resource, Some(only.clone())).await?;
-            let still_visible =
-                BTreeSet::from_iter(visible_instances().await?.map(|subject| subject.uuid));
-            if only.is_subset(&still_visible) {
-                return Ok(response::bytes(JSON, body));
-            }
-            only = &only & &still_visible;
-        }
-    }
+    let caches = &call.gateway.caches;
+    let rights = &call.caller.rights;
     if !call.flag("bulk") {
-        return list(call, resource).await;
+        let rows = caches.v3_instances.rows(&call.client).await?;
+        let subjects = rows.iter().map(|row| row.subject());
+        let visible = subjects.filter(|subject| rights.level_for(subject).is_some());
+        let names = visible.map(|subject| subject.name.clone().into()).collect();
+        return respond_with_links(Resource::Instance, names);
     }
-    let body = call
-        .gateway
-        .caches
-        .instances
-        .get_or_compute(client, render_bulk(client, resource, None))
-        .await?;
+    let render_visible = async {
+        let rows = caches.v2_instances.rows(&call.client).await?;
+        let visible = rows.iter().filter(|row| rights.level_for(&row.subject).is_some());
+        Ok(join_as_list(visible.map(|row| &*row.json)))
+    };
+    let body = if rights.has(Right::List) {
+        caches.instances.get_or_compute(&call.client, render_visible).await?
+    } else {
+        render_visible.await?
+    };
     Ok(response::bytes(JSON, body))
 }
 
