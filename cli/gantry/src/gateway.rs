@@ -14,6 +14,7 @@ use gantry_gateway::{
 };
 use gantry_htools::propose_moves;
 use gantry_link::identity::parse_lifetime;
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::units::Timestamp;
 use gantry_wire::ErrorChain;
 use serde_json::Value;
@@ -138,6 +139,14 @@ fn to_options(args: GatewayArgs) -> Options {
         luxi: args.luxi,
         ssconf: args.ssconf,
         balancer: propose_moves,
+        forecaster: |scenario| {
+            Box::pin(async {
+                let forecast = gantry_sim::forecast::forecast(scenario).await;
+                forecast.map_err(|error| {
+                    Fault::from_error(FaultCode::WrongState, "simulate the cluster", &error)
+                })
+            })
+        },
     }
 }
 

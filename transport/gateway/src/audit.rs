@@ -76,7 +76,7 @@ fn redact_credentials(value: &mut Value) {
 
 async fn write(file: &Arc<Mutex<PathBuf>>, mut entry: Value, is_durable: bool) -> io::Result<()> {
     redact_credentials(&mut entry);
-    entry["time"] = crate::tables::format_time(crate::now());
+    entry["time"] = serde_json::json!(gantry_api::Time::from_micros(crate::now().0));
     let file = Arc::clone(file);
     let line = format!("{entry}\n");
     let writing = move || append(&file.lock(), line.as_bytes(), is_durable);

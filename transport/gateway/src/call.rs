@@ -1,21 +1,30 @@
 //! The context of an authorized request, as passed to its handler.
 
+use std::fmt::Display;
 use std::net::IpAddr;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::extract::WebSocketUpgrade;
 use gantry_client::Client;
+use gantry_model::accounts::Accounts;
 use gantry_model::ids::JobId;
+use gantry_model::names::InstanceName;
 use gantry_model::query::Resource;
 use hyper::HeaderMap;
 use hyper::header::AsHeaderName;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::auth::Caller;
-use crate::auth::rights::{Level, Subject};
+use crate::auth::accounts::Freshness;
+use crate::auth::rights::{Right, Subject};
+use crate::auth::{Caller, Credential};
 use crate::response::{ApiError, ApiResult};
 use crate::routes::{ArgumentKind, Mode, Route};
 use crate::{Gateway, tables};
+
+/// The maximum number of items on a page. A higher limit would allow pages of several megabytes.
+pub(crate) const PAGE_ITEMS_MAX: u64 = 1_000;
 
 pub(crate) struct Call {
     pub(crate) gateway: Arc<Gateway>,
@@ -34,6 +43,8 @@ pub(crate) struct Call {
     /// The instance in the path, if the user's right to it comes from a scope.
     pub(crate) subject: Option<Subject>,
     pub(crate) upgrade: Option<WebSocketUpgrade>,
+    /// The unread body of an upload. The mutex only makes the call `Sync`.
+    pub(crate) upload: parking_lot::Mutex<axum::body::Body>,
 }
 
 /// Parses the query string. API version 2 ignores unknown arguments, as in Ganeti; version 3
@@ -70,7 +81,7 @@ pub(crate) fn parse_arguments(
             (ArgumentKind::Flag, "true" | "false") if route.is_version_3() => json!(text == "true"),
             (ArgumentKind::Flag, _) => json!(text.parse::<i64>().map_err(|_| invalid())? != 0),
             (ArgumentKind::Number, _) => json!(text.parse::<u64>().map_err(|_| invalid())?),
-            (ArgumentKind::Text, _) => json!(text),
+            (ArgumentKind::Text | ArgumentKind::Choice(_), _) => json!(text),
             (ArgumentKind::Texts, _) => json!([]),
         };
         if let Value::Array(texts) = parsed.entry(argument.name).or_insert(value) {
@@ -86,7 +97,7 @@ pub(crate) async fn authorize(
     client: &Client,
     caller: &Caller,
     name: &str,
-    level: Level,
+    level: Right,
 ) -> ApiResult<Subject> {
     let unknown = || ApiError::not_found(format!("Instance '{name}' not known"));
     let forbidden = || {
@@ -130,6 +141,36 @@ impl Call {
         self.subject.as_ref().map_or(self.name(), |subject| &subject.uuid)
     }
 
+    /// Parses a path parameter. An invalid name is that of an object that does not exist.
+    pub(crate) fn parameter<T: FromStr<Err: Display>>(&self, name: &str) -> ApiResult<T> {
+        let (_, text) =
+            self.parameters.iter().find(|(known, _)| *known == name).expect("the route has it");
+        text.parse().map_err(|error| ApiError::not_found(format!("{name}: {error}")))
+    }
+
+    pub(crate) fn instance_name(&self) -> ApiResult<InstanceName> {
+        self.parameter("instance_name")
+    }
+
+    /// Parses an argument that is one of the words of an enum.
+    pub(crate) fn choice<T: DeserializeOwned>(&self, name: &str) -> ApiResult<Option<T>> {
+        let parsed = self.arguments.get(name).map(T::deserialize).transpose();
+        parsed.map_err(|error| ApiError::bad_request(format!("{name}: {error}")))
+    }
+
+    /// The number of items on a page.
+    pub(crate) fn limit(&self) -> ApiResult<usize> {
+        match self.arguments.get("limit").and_then(Value::as_u64).unwrap_or(100) {
+            limit @ 1..=PAGE_ITEMS_MAX => Ok(limit as usize),
+            _ => Err(ApiError::bad_request(format!("limit must be from 1 to {PAGE_ITEMS_MAX}"))),
+        }
+    }
+
+    /// The cluster's current users, tokens and projects.
+    pub(crate) async fn accounts(&self) -> ApiResult<Arc<Accounts>> {
+        self.gateway.access.accounts.get(Freshness::Current).await
+    }
+
     pub(crate) fn job_id(&self) -> ApiResult<JobId> {
         self.name().parse().map_err(|_| ApiError::not_found(format!("{:?} is no job", self.name())))
     }
@@ -164,12 +205,16 @@ impl Call {
 
     /// The fields that all audit log entries for this request share.
     pub(crate) fn audit_entry(&self) -> Value {
-        json!({
+        let mut entry = json!({
             "user": self.caller.name,
             "address": self.client_address,
             "request": format!("{} {}", self.route.method, truncate_for_audit(&self.path)),
             "trace": self.client.trace().0.simple().to_string(),
-        })
+        });
+        if let Credential::Token(id) = self.caller.credential {
+            entry["token"] = json!(id);
+        }
+        entry
     }
 
     /// Runs `change` and writes an audit log entry before and after it. `details` is logged, so it

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use crate::Gateway;
 use crate::auth::Caller;
 use crate::auth::oidc::is_secure;
-use crate::auth::rights::Level;
+use crate::auth::rights::Right;
 use crate::auth::users::REALM;
 use crate::call::{self, Call};
 use crate::response::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
@@ -29,6 +29,9 @@ use crate::server::Peer;
 /// would otherwise be unknown.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// The timeout for an upload. It allows a DVD at 1 Mbit/s.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
+
 /// The timeout for receiving a request body. A lower value cuts off large bodies on slow links. A
 /// higher value lets a client hold a permit by sending slowly.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,8 +39,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Body size limit for users with write access. Enough for a few thousand new instances.
 const WRITER_BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Body size limit for all other users.
-const BODY_BYTES_MAX: usize = 64 << 10;
+/// Body size limit for all other users. It fits the user data of cloud-init.
+const BODY_BYTES_MAX: usize = 96 << 10;
 
 pub(crate) async fn respond(
     gateway: Arc<Gateway>,
@@ -47,7 +50,8 @@ pub(crate) async fn respond(
     let is_script = request.headers().get("sec-fetch-mode").is_some_and(|mode| mode != "navigate");
     let timed_out =
         || ApiError::new(StatusCode::GATEWAY_TIMEOUT, "deadline_exceeded", "no answer in time");
-    let result = timeout(RESPONSE_TIMEOUT, run_request(gateway, route, request)).await;
+    let limit = if route.mode == Mode::Upload { UPLOAD_TIMEOUT } else { RESPONSE_TIMEOUT };
+    let result = timeout(limit, run_request(gateway, route, request)).await;
     result.unwrap_or_else(|_| Err(timed_out())).unwrap_or_else(|error| {
         let response = error.to_response(route.path);
         match error.status {
@@ -108,23 +112,30 @@ async fn run_request(gateway: Arc<Gateway>, route: &'static Route, request: Requ
         body: Value::Null,
         subject: None,
         upgrade,
+        upload: Default::default(),
     };
     let permit = match admit(&mut call).await {
         Ok(permit) => permit,
         Err(error) => return Err(audit_denial(&call, error).await),
     };
     // Users without read access stay under the connection limit for unauthenticated peers.
-    if call.caller.rights.has(Level::Read) {
+    if call.caller.rights.has(Right::Read) {
         peer.mark_authenticated();
     }
     call.arguments = call::parse_arguments(route, head.uri.query().unwrap_or_default())?;
-    call.body = read_body(&call, body).await?;
+    if route.mode == Mode::Upload {
+        call.upload = body.into();
+    } else {
+        call.body = read_body(&call, body).await?;
+    }
     // The client can delay getting the permit and sending the body, and lose its rights meanwhile.
     if let Err(error) = recheck_rights(&mut call).await {
         return Err(audit_denial(&call, error).await);
     }
     let permit = permit.filter(|_| route.mode != Mode::LongPoll);
-    crate::submit::use_idempotency_key(&mut call);
+    if let Some(client) = crate::submit::idempotent_client(&call) {
+        call.client = client;
+    }
     let trace = call.client.trace().0.simple().to_string();
     let span = tracing::debug_span!(
         target: crate::TRACE_TARGET,
@@ -168,6 +179,10 @@ async fn handle_within_scope<F: Future<Output = ApiResult>>(
     else {
         return handle(call).await;
     };
+    // A job has preconditions instead, and it may have removed the instance by now.
+    if call.route.method != Method::GET && !call.flag("plan") {
+        return handle(call).await;
+    }
     let client = call.client.clone();
     let caller = call.caller.clone();
     let uuid = subject.uuid.clone();
@@ -200,8 +215,11 @@ async fn check_rights(call: &mut Call) -> ApiResult<()> {
     call.subject = None;
     match call.route.permission {
         Permission::Nothing | Permission::Login => {}
-        Permission::Cluster(level) | Permission::Instance(level)
-            if call.caller.rights.has(level) => {}
+        _ if call.caller.rights.has(Right::Write) => {}
+        Permission::Cluster(level) if call.caller.rights.has(level) => {}
+        // A member is subject to the rules of the instance's project, so that must be looked up.
+        Permission::Instance(level)
+            if call.caller.rights.has(level) && call.caller.rights.projects.is_empty() => {}
         Permission::SomeInstances(level) if call.caller.rights.highest_level() >= Some(level) => {}
         _ if call.caller.is_anonymous() => return Err(ApiError::unauthorized("log in for this")),
         Permission::Cluster(level) => {
@@ -244,7 +262,7 @@ pub(crate) async fn audit_denial(call: &Call, error: ApiError) -> ApiError {
 
 async fn read_body(call: &Call, body: Body) -> ApiResult<Value> {
     let bytes_max =
-        if call.caller.rights.has(Level::Write) { WRITER_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+        if call.caller.rights.has(Right::Write) { WRITER_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
     let reject = |status, text: &str| ApiError::new(status, "wrong_input", text);
     let read = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
     let read = read.map_err(|_| reject(StatusCode::REQUEST_TIMEOUT, "the body did not arrive"))?;

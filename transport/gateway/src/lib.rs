@@ -16,6 +16,7 @@ mod compat;
 mod dispatch;
 mod error;
 mod files;
+mod instance_table;
 mod metrics;
 mod outage;
 mod outbound;
@@ -39,10 +40,13 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
 use gantry_model::errors::Fault;
+use gantry_model::forecast::{Forecast, Scenario};
 use tokio::task::JoinSet;
 
 pub use self::auth::oidc::OidcOptions;
-pub use self::auth::users::{ListedUser, UserChange, change_user, check_user, list_users};
+pub use self::auth::users::{
+    ListedUser, UserChange, change_user, check_user, hash_password, list_users,
+};
 pub use self::compat::confd_client::query_confd;
 pub use self::compat::mond::collect_once;
 pub use self::error::GatewayError;
@@ -52,6 +56,9 @@ pub use self::traces::{FlushGuard, TARGET as TRACE_TARGET, TraceExport};
 
 /// Proposes instance moves that balance the named node group.
 pub type Balancer = fn(Client, String) -> BoxFuture<'static, Result<gantry_api::Balance, Fault>>;
+
+/// Simulates the failure of nodes.
+pub type Forecaster = fn(Scenario) -> BoxFuture<'static, Result<Forecast, Fault>>;
 
 /// The services that a gateway runs and their addresses.
 #[derive(Clone, Debug)]
@@ -78,6 +85,8 @@ pub struct Options {
     pub ssconf: Option<PathBuf>,
     /// Supplied by the caller, because the gateway contains no placement logic.
     pub balancer: Balancer,
+    /// Supplied by the caller, because the gateway contains no simulation.
+    pub forecaster: Forecaster,
 }
 
 /// State shared by all requests.
@@ -108,7 +117,7 @@ pub async fn run(
 ) -> Result<(), GatewayError> {
     files::prepare(&options.directory)?;
     let gateway = Arc::new(Gateway {
-        access: auth::Access::new(&options)?,
+        access: auth::Access::new(client.clone(), &options)?,
         audit: audit::AuditLog::open(&options.directory)?,
         caches: cache::Caches::default(),
         events: v3::events::EventHub::default(),

@@ -224,7 +224,7 @@ fn count_by_label(
 
 pub(crate) async fn show(call: Call) -> ApiResult {
     let client = &call.client;
-    let nodes = crate::v3::usage::fetch_node_usage(&call).await?;
+    let nodes = crate::v3::usage::fetch_node_usage(&call.gateway).await?;
     let fields = [
         "name",
         "pnode",

@@ -7,7 +7,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use gantry_client::ClientError;
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_wire::ErrorChain;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
@@ -119,11 +119,22 @@ pub(crate) struct ApiError {
     /// A machine-readable code. It is Ganeti's ECODE where one exists.
     pub(crate) code: &'static str,
     pub(crate) text: String,
+    /// The JSON pointer to the wrong field of the body.
+    pub(crate) pointer: Option<String>,
 }
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, code: &'static str, text: impl ToString) -> Self {
-        Self { status, code, text: text.to_string() }
+        Self { status, code, text: text.to_string(), pointer: None }
+    }
+
+    /// An error about the field of the body at `pointer`.
+    pub(crate) fn invalid(pointer: &str, problem: impl std::fmt::Display) -> Self {
+        Self::bad_request(format!("{}: {problem}", pointer.trim_start_matches('/'))).at(pointer)
+    }
+
+    pub(crate) fn at(self, pointer: &str) -> Self {
+        Self { pointer: Some(pointer.to_owned()), ..self }
     }
 
     pub(crate) fn bad_request(text: impl ToString) -> Self {
@@ -191,8 +202,16 @@ impl ApiError {
             title: self.title().to_owned(),
             code: self.code.to_owned(),
             detail: self.text.clone(),
+            pointer: self.pointer.clone(),
         };
         bytes("application/problem+json", to_json_line(&problem)).with_status(self.status)
+    }
+}
+
+pub(crate) fn error_code(fault: &Fault) -> &'static str {
+    match fault.detail.as_deref() {
+        Some(FaultDetail::ClaimRefused(Some(_))) => "quota_exceeded",
+        _ => fault.code.as_str(),
     }
 }
 
@@ -224,7 +243,7 @@ impl From<Fault> for ApiError {
             | Code::OutcomeUnknown
             | Code::StaleToken => StatusCode::BAD_GATEWAY,
         };
-        Self::new(status, fault.code.as_str(), fault.one_line())
+        Self::new(status, error_code(&fault), fault.one_line())
     }
 }
 

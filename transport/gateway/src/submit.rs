@@ -3,20 +3,21 @@
 use std::sync::Arc;
 
 use gantry_client::Client;
+use gantry_model::accounts::UserName;
 use gantry_model::ids::JobId;
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::names::ProjectName;
 use gantry_model::opcodes::{NewJob, OpCode, OpRequest, Precondition};
-use gantry_model::query::Resource;
 use gantry_model::reasons::Reason;
 use hyper::StatusCode;
 use hyper::header::{IF_MATCH, LOCATION};
 use serde_json::{Value, json};
 
-use crate::auth::rights::{Level, Scope};
+use crate::auth::rights::{Right, Scope};
 use crate::call::Call;
 use crate::response;
-use crate::response::{ApiError, ApiResult, ResponseExt as _};
-use crate::routes::{Fields, JobTemplate};
+use crate::response::{ApiError, ApiResult, HttpResponse, ResponseExt as _};
+use crate::routes::{Fields, JobTemplate, Permission};
 use crate::v3::content::{Answer as _, Json};
 use crate::v3::views;
 
@@ -35,7 +36,7 @@ const UNPRIVILEGED_FIELDS: [&str; 8] = [
 
 /// The longest timeout without write access. A guest that ignores its shutdown request blocks
 /// cluster-wide jobs for that long.
-const TIMEOUT_MAX_S: f64 = 300.0;
+pub(crate) const TIMEOUT_MAX_S: u32 = 300;
 
 /// Size limit for `reason` and `comment`, which are stored with the job in the Raft log.
 const REASON_BYTES_MAX: usize = 1_024;
@@ -87,13 +88,14 @@ fn collect_fields(call: &Call, template: &JobTemplate) -> ApiResult<Fields> {
         !UNPRIVILEGED_FIELDS.contains(&name.as_str()) && !value.is_null() && **value != false
     };
     if let Some((name, _)) =
-        fields.iter().find(is_privileged).filter(|_| !call.caller.rights.has(Level::Write))
+        fields.iter().find(is_privileged).filter(|_| !call.caller.rights.has(Right::Write))
     {
         return Err(ApiError::forbidden(format!("{name:?} needs the right write")));
     }
-    let is_long = |name: &&str| fields.get(*name).and_then(Value::as_f64) > Some(TIMEOUT_MAX_S);
+    let is_long =
+        |name: &&str| fields.get(*name).and_then(Value::as_f64) > Some(TIMEOUT_MAX_S.into());
     if let Some(name) = ["timeout", "shutdown_timeout"].into_iter().find(is_long)
-        && !call.caller.rights.has(Level::Write)
+        && !call.caller.rights.has(Right::Write)
     {
         let text = format!("{name:?} above {TIMEOUT_MAX_S} needs the right write");
         return Err(ApiError::forbidden(text));
@@ -113,25 +115,29 @@ pub(crate) fn parse_opcode(fields: Fields) -> ApiResult<OpRequest> {
     parsed.map_err(|error| ApiError::bad_request(format!("Invalid body parameters: {error}")))
 }
 
-/// Builds an opcode with the user's name in its reason trail.
-pub(crate) fn build_opcode(call: &Call, op_id: &str, mut fields: Fields) -> ApiResult<OpRequest> {
+/// Builds an opcode from fields in Ganeti's format.
+pub(crate) fn build_opcode(op_id: &str, mut fields: Fields) -> ApiResult<OpRequest> {
     if fields.contains_key("reason") || fields.insert("OP_ID".into(), op_id.into()).is_some() {
         return Err(ApiError::bad_request("Can't overwrite static parameters: OP_ID, reason"));
     }
-    let mut request = parse_opcode(fields)?;
+    let request = parse_opcode(fields)?;
     // As in Ganeti, this is forbidden because nodes would run the named programs.
     if matches!(&request.op, OpCode::ClusterSetParams(op) if op.compression_tools.is_some()) {
         return Err(ApiError::forbidden("The parameter compression_tools cannot be set via RAPI"));
     }
+    if request.common.comment.as_ref().is_some_and(|text| text.len() > REASON_BYTES_MAX) {
+        let text = format!("comment must not have more than {REASON_BYTES_MAX} bytes");
+        return Err(ApiError::bad_request(text));
+    }
+    Ok(request)
+}
+
+/// Says who has sent the request, and why.
+pub(crate) fn reason_trail(call: &Call) -> ApiResult<Vec<Reason>> {
     let user_reason = call.text("reason").filter(|text| !text.is_empty());
-    if user_reason
-        .into_iter()
-        .chain(request.common.comment.as_deref())
-        .any(|text| text.len() > REASON_BYTES_MAX)
-    {
-        return Err(ApiError::bad_request(format!(
-            "reason and comment must not have more than {REASON_BYTES_MAX} bytes"
-        )));
+    if user_reason.is_some_and(|text| text.len() > REASON_BYTES_MAX) {
+        let text = format!("reason must not have more than {REASON_BYTES_MAX} bytes");
+        return Err(ApiError::bad_request(text));
     }
     let parts = call
         .route
@@ -147,16 +153,56 @@ pub(crate) fn build_opcode(call: &Call, op_id: &str, mut fields: Fields) -> ApiR
         (USER_SOURCE, Some(&call.caller.author())),
     ]
     .map(|(source, text)| Some(reason(source, text?)));
-    request.common.reason = trail.into_iter().flatten().collect();
-    if !call.caller.rights.has(Level::Write) {
-        request.common.reason.push(reason(TENANT_SOURCE, ""));
-    }
-    Ok(request)
+    Ok(trail.into_iter().flatten().collect())
 }
 
 pub(crate) fn reason(source: &str, text: &str) -> Reason {
     let at_ns = crate::now().0.saturating_mul(1_000);
     Reason { source: source.to_owned(), text: text.to_owned(), at_ns }
+}
+
+/// Returns the project in which a user without `write` makes this request, and the account that is
+/// a member of it. There is none if another right allows the request.
+fn find_membership(call: &Call, op: &OpCode) -> ApiResult<Option<(ProjectName, UserName)>> {
+    let (Permission::Instance(right) | Permission::SomeInstances(right)) = call.route.permission
+    else {
+        return Ok(None);
+    };
+    let project = match op {
+        OpCode::InstanceCreate(op) => {
+            op.settings.as_ref().and_then(|settings| settings.get("project")?.parse().ok())
+        }
+        _ => call.subject.as_ref().and_then(|subject| subject.project.clone()),
+    };
+    let membership = project.and_then(|project| {
+        let account = call.caller.rights.membership(&project, right)?.account.clone();
+        Some((project, account))
+    });
+    if membership.is_none() && right >= Right::Manage {
+        return Err(ApiError::forbidden("this request needs the right manage in a project"));
+    }
+    Ok(membership)
+}
+
+/// Adds the reason trail and the preconditions, with which the master enforces the user's rights.
+pub(crate) fn build_job(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult<NewJob> {
+    let trail = reason_trail(call)?;
+    for OpRequest { op, common } in &mut ops {
+        common.reason.clone_from(&trail);
+        if call.caller.rights.has(Right::Write) {
+            continue;
+        }
+        let membership = find_membership(call, op)?;
+        let project = membership.as_ref().map_or("", |(project, _)| project.as_str());
+        common.reason.push(reason(TENANT_SOURCE, project));
+        common
+            .expected
+            .extend(membership.map(|(project, user)| Precondition::Member { project, user }));
+    }
+    if let Some(first) = ops.first_mut() {
+        first.common.expected.extend(build_preconditions(call)?);
+    }
+    Ok(NewJob { ops })
 }
 
 /// Returns the conditions that must still hold when the job has acquired its locks.
@@ -177,7 +223,7 @@ fn build_preconditions(call: &Call) -> ApiResult<Vec<Precondition>> {
     if let Some(tag) = call.header(IF_MATCH).filter(|_| call.route.is_version_3()) {
         let is_instance =
             call.parameters.first().is_some_and(|parameter| parameter.0 == "instance_name");
-        let version = crate::v3::lists::parse_etag(tag).filter(|_| is_instance);
+        let version = crate::v3::instances::parse_etag(tag).filter(|_| is_instance);
         let invalid =
             || ApiError::bad_request("If-Match must be one ETag of the instance in the path");
         let (uuid, serial) = version.ok_or_else(invalid)?;
@@ -188,15 +234,14 @@ fn build_preconditions(call: &Call) -> ApiResult<Vec<Precondition>> {
 
 /// Derives the request ID from `Idempotency-Key`. The master creates one job per request ID, so a
 /// repeated request gets the same job.
-pub(crate) fn use_idempotency_key(call: &mut Call) {
+pub(crate) fn idempotent_client(call: &Call) -> Option<Client> {
     // The result of a GET request's job may be cached for all users, so it must not be an old job.
-    let key = call.header("idempotency-key").filter(|_| call.route.method != "GET");
-    let Some(key) = key else { return };
+    let key = call.header("idempotency-key").filter(|_| call.route.method != "GET")?;
     let request =
         json!([call.route.method.as_str(), call.path, call.arguments, call.body]).to_string();
     let hash = crate::sha256(&[call.caller.name.as_bytes(), key.as_bytes(), request.as_bytes()]);
     let base = uuid::Uuid::from_slice(&hash[..16]).expect("16 bytes");
-    call.client = call.client.clone().with_request_ids(Arc::new(move || base));
+    Some(call.client.clone().with_request_ids(Arc::new(move || base)))
 }
 
 pub(crate) async fn submit_one(client: &Client, ops: Vec<OpRequest>) -> ApiResult<JobId> {
@@ -205,15 +250,16 @@ pub(crate) async fn submit_one(client: &Client, ops: Vec<OpRequest>) -> ApiResul
 }
 
 /// Submits a job, or with `?plan` returns what the job would do.
-pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult {
-    if let Some(first) = ops.first_mut() {
-        first.common.expected.extend(build_preconditions(call)?);
-    }
+pub(crate) async fn submit(call: &Call, ops: Vec<OpRequest>) -> ApiResult {
+    submit_job(call, build_job(call, ops)?).await
+}
+
+pub(crate) async fn submit_job(call: &Call, NewJob { ops }: NewJob) -> ApiResult {
     if call.flag("plan") {
         call.gateway.access.count_change(&call.caller)?;
         let mut plan = call.client.plan(NewJob { ops }).await?;
         // Hide the nodes: the list can name all of them, since each is asked if it runs the guest.
-        if !call.caller.rights.has(Level::List) {
+        if !call.caller.rights.has(Right::List) {
             for op in &mut plan.ops {
                 op.nodes.clear();
             }
@@ -226,22 +272,18 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult {
     if !call.route.is_version_3() {
         return Ok(response::python_json_response(&job));
     }
-    let job = serde_json::from_value(job).map_err(ApiError::internal)?;
-    let response = Json::new(call, &gantry_api::Submitted { job }).into_http();
-    Ok(response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}")))
+    Ok(accepted(call, serde_json::from_value(job).map_err(ApiError::internal)?))
 }
 
+/// The answer of version 3 to a request that has become a job.
+pub(crate) fn accepted(call: &Call, JobId(job): JobId) -> HttpResponse {
+    let response = Json::new(call, &gantry_api::Submitted { job }).into_http();
+    response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}"))
+}
+
+/// Handles a request of version 2. For an unknown object it returns a failing job, as in Ganeti.
 pub(crate) async fn handle(call: &Call, template: &JobTemplate) -> ApiResult {
-    // For an unknown object, version 3 returns 404. Version 2 returns a failing job, as in Ganeti.
-    let target = call.parameters.first().filter(|_| call.route.is_version_3());
-    if let Some(resource) =
-        target.and_then(|parameter| Resource::from_name(parameter.0.strip_suffix("_name")?))
-    {
-        call.query_object(resource, &["uuid"]).await?;
-    }
-    match collect_fields(call, template)
-        .and_then(|fields| build_opcode(call, template.op_id, fields))
-    {
+    match collect_fields(call, template).and_then(|fields| build_opcode(template.op_id, fields)) {
         Ok(op) => submit(call, vec![op]).await,
         Err(error) => Err(crate::dispatch::audit_denial(call, error).await),
     }

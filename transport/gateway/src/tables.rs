@@ -11,19 +11,12 @@ use gantry_model::opcodes::{BackupQuery, JobStatus};
 use gantry_model::query::{
     Cell, Comparison, FieldDef, FieldKind, Filter, FilterValue, Resource, Table,
 };
-use gantry_model::units::{Millis, Timestamp};
+use gantry_model::units::Millis;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::auth::rights::Subject;
 use crate::response::{ApiError, ApiResult};
-
-/// Formats a timestamp as RFC 3339, in UTC.
-pub(crate) fn format_time(at: Timestamp) -> Value {
-    let at =
-        i64::try_from(at.0).ok().and_then(|micros| jiff::Timestamp::from_microsecond(micros).ok());
-    json!(at.map(|at| at.to_string()))
-}
 
 pub(crate) fn table_query<T: ToString>(
     resource: Resource,
@@ -60,7 +53,7 @@ pub(crate) fn items(value: &Value) -> &[Value] {
 }
 
 /// The instance fields that scoped rights depend on.
-pub(crate) const SUBJECT_FIELDS: [&str; 4] = ["name", "uuid", "tags", "pnode.group"];
+pub(crate) const SUBJECT_FIELDS: [&str; 5] = ["name", "uuid", "tags", "pnode.group", "project"];
 
 pub(crate) fn to_subject(instance: &Value) -> Subject {
     Subject {
@@ -68,13 +61,8 @@ pub(crate) fn to_subject(instance: &Value) -> Subject {
         uuid: text(&instance["uuid"]),
         tags: items(&instance["tags"]).iter().map(text).collect(),
         group: text(&instance["pnode.group"]),
+        project: instance["project"].as_str().and_then(|name| name.parse().ok()),
     }
-}
-
-/// Returns the instances that `query` selects.
-pub(crate) async fn query_subjects(client: &Client, query: &QueryTable) -> ApiResult<Vec<Subject>> {
-    let query = QueryTable { fields: SUBJECT_FIELDS.map(str::to_owned).into(), ..query.clone() };
-    Ok(to_objects(client.query_table(&query).await?).map(|row| to_subject(&row)).collect())
 }
 
 /// Returns the named instances, or all instances if `names` is empty.
@@ -83,7 +71,8 @@ pub(crate) async fn query_subjects_by_name(
     names: Vec<String>,
     filter: Option<Filter>,
 ) -> ApiResult<Vec<Subject>> {
-    query_subjects(client, &table_query(Resource::Instance, &SUBJECT_FIELDS, names, filter)).await
+    let query = table_query(Resource::Instance, &SUBJECT_FIELDS, names, filter);
+    Ok(to_objects(client.query_table(&query).await?).map(|row| to_subject(&row)).collect())
 }
 
 /// Wraps a filter so that an unknown name matches nothing instead of causing an error.

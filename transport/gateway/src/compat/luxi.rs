@@ -270,7 +270,7 @@ impl Request<'_> {
 
 /// Encodes an error as a Ganeti exception.
 fn to_exception(error: ApiError) -> Value {
-    let ApiError { status, code, text } = error;
+    let ApiError { status, code, text, .. } = error;
     match code {
         "queue_drained" => json!(["JobQueueDrainError", [text]]),
         "queue_full" => json!(["JobQueueFull", [text]]),

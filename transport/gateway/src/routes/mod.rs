@@ -1,7 +1,8 @@
 //! The route table: each request's permission, arguments, handler and documentation.
 //!
-//! A request that submits a single opcode needs only a table entry: its path parameters are named
-//! after the opcode's fields, and its body supplies the remaining fields.
+//! In version 2, a request that submits an opcode needs only a table entry: its path parameters are
+//! named after the opcode's fields, and its body supplies the others. In version 3, a function
+//! turns a typed body into opcodes.
 
 mod v2;
 mod v3;
@@ -11,18 +12,15 @@ use std::sync::LazyLock;
 use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::Method;
-use schemars::{JsonSchema, SchemaGenerator};
-use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::auth::rights::Level;
+use crate::auth::rights::Right;
 use crate::call::Call;
-use crate::response::{ApiError, ApiResult};
+use crate::response::ApiResult;
 use crate::v3::content::{Answer, Content, SchemaFn};
 
-pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    [v2::ALL, v3::ALL].into_iter().flatten().flat_map(|routes| routes()).collect()
-});
+pub(crate) static ROUTES: LazyLock<Vec<Route>> =
+    LazyLock::new(|| v2::ALL.iter().flat_map(|routes| routes()).chain(v3::routes()).collect());
 
 /// The permission that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,11 +30,11 @@ pub(crate) enum Permission {
     /// Any user. The response contains only what that user may see.
     Login,
     /// This level for the whole cluster.
-    Cluster(Level),
+    Cluster(Right),
     /// This level for the instance in the path.
-    Instance(Level),
+    Instance(Right),
     /// This level for at least one instance. The response contains only such instances.
-    SomeInstances(Level),
+    SomeInstances(Right),
 }
 
 /// The exceptions to the way in which requests are admitted.
@@ -47,10 +45,14 @@ pub(crate) enum Mode {
     LongPoll,
     /// Other sites may send a browser here, with arguments of their own.
     SingleSignOn,
+    /// Its job is submitted without a plan, which could wait for a node that hangs.
+    Urgent,
+    /// Its handler reads the body, which can take hours.
+    Upload,
 }
 
 /// The type of a query argument.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum ArgumentKind {
     /// 0 or 1; in version 3 also `false` or `true`.
     Flag,
@@ -58,6 +60,8 @@ pub(crate) enum ArgumentKind {
     Text,
     /// Text that may be given several times.
     Texts,
+    /// One of the words of an enum.
+    Choice(SchemaFn),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -106,6 +110,10 @@ pub(crate) enum Action {
 }
 
 pub(crate) struct Route {
+    /// The name of the function in generated clients. Empty in version 2.
+    pub(crate) id: &'static str,
+    /// The module of that function.
+    pub(crate) tag: &'static str,
     pub(crate) method: Method,
     pub(crate) path: &'static str,
     pub(crate) summary: &'static str,
@@ -128,35 +136,11 @@ fn route<A: Answer + 'static, F: Future<Output = ApiResult<A>> + Send + 'static>
     Route::new(request, permission, summary, action).returns(A::CONTENT)
 }
 
-/// Like [`route`], for a function that also takes the parsed body.
-fn route_with_body<B, A, F>(
-    request: &'static str,
-    permission: Permission,
-    summary: &'static str,
-    handle: fn(Call, B) -> F,
-) -> Route
-where
-    B: DeserializeOwned + JsonSchema + Send + 'static,
-    A: Answer + 'static,
-    F: Future<Output = ApiResult<A>> + Send + 'static,
-{
-    let route = route(request, permission, summary, move |call| async move {
-        let fields = crate::submit::body_fields(&call.body)?;
-        let body = serde_path_to_error::deserialize(fields).map_err(ApiError::bad_request)?;
-        handle(call, body).await
-    });
-    Route { body: Some(SchemaGenerator::subschema_for::<B>), ..route }
-}
-
 /// Defines a route, such as `"PUT /path"`, that submits an opcode and requires write access.
 fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Route {
     let action = Action::Job(JobTemplate { op_id, ..JobTemplate::default() });
-    let route = Route::new(request, Permission::Cluster(Level::Write), summary, action);
-    if route.is_version_3() {
-        route.with_arguments(&[REASON, v3::PLAN]).returns(Content::Submitted)
-    } else {
-        route.with_arguments(&[REASON])
-    }
+    Route::new(request, Permission::Cluster(Right::Write), summary, action)
+        .with_arguments(&[REASON])
 }
 
 impl Route {
@@ -168,6 +152,8 @@ impl Route {
     ) -> Self {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         Self {
+            id: "",
+            tag: "",
             method: method.parse().expect("a method"),
             path,
             summary,
@@ -284,22 +270,38 @@ mod tests {
     #[test]
     fn only_listed_non_get_routes_work_without_write_access() {
         let is_open = |route: &&Route| {
-            route.method != "GET" && route.permission != Permission::Cluster(Level::Write)
+            route.method != "GET" && route.permission != Permission::Cluster(Right::Write)
         };
-        let open = ROUTES
-            .iter()
-            .filter(is_open)
-            .map(|route| format!("{} {:?}", request(route), route.permission));
+        let open = ROUTES.iter().filter(is_open).map(|route| {
+            let name = if route.id.is_empty() { request(route) } else { route.id.to_owned() };
+            format!("{name} {:?}", route.permission)
+        });
         let expected = [
             "POST /2/instances/{instance_name}/reboot Instance(Operate)",
             "PUT /2/instances/{instance_name}/startup Instance(Operate)",
             "PUT /2/instances/{instance_name}/shutdown Instance(Operate)",
             "PUT /2/query/{resource} Cluster(Read)",
-            "POST /3/session Nothing",
-            "DELETE /3/session Nothing",
-            "POST /3/instances/{instance_name}/start Instance(Operate)",
-            "POST /3/instances/{instance_name}/stop Instance(Operate)",
-            "POST /3/instances/{instance_name}/reboot Instance(Operate)",
+            "log_in Nothing",
+            "log_out Nothing",
+            "change_password Login",
+            "create_token Login",
+            "revoke_token Login",
+            "create_instance SomeInstances(Manage)",
+            "update_instance Instance(Manage)",
+            "delete_instance Instance(Manage)",
+            "start_instance Instance(Operate)",
+            "stop_instance Instance(Operate)",
+            "reboot_instance Instance(Operate)",
+            "reinstall_instance Instance(Manage)",
+            "add_disk Instance(Manage)",
+            "grow_disk Instance(Manage)",
+            "delete_disk Instance(Manage)",
+            "add_interface Instance(Manage)",
+            "delete_interface Instance(Manage)",
+            "create_snapshot Instance(Manage)",
+            "revert_snapshot Instance(Manage)",
+            "delete_snapshot Instance(Manage)",
+            "restore_instance Instance(Manage)",
         ];
         assert_eq!(Vec::from_iter(open), expected);
     }

@@ -3,7 +3,7 @@
 use gantry_model::query::Resource;
 
 use super::{Argument, ArgumentKind, Mode, Permission, REASON, Route, argument, job, route};
-use crate::auth::rights::Level;
+use crate::auth::rights::Right;
 use crate::v2::{adjust, cluster, jobs, objects};
 
 pub(super) const ALL: &[fn() -> Vec<Route>] = &[
@@ -17,11 +17,20 @@ pub(super) const ALL: &[fn() -> Vec<Route>] = &[
     tag_routes,
 ];
 
-const LIST: Permission = Permission::Cluster(Level::List);
-const READ: Permission = Permission::Cluster(Level::Read);
-const WRITE: Permission = Permission::Cluster(Level::Write);
-const LIST_INSTANCE: Permission = Permission::Instance(Level::List);
-const OPERATE: Permission = Permission::Instance(Level::Operate);
+const LIST: Permission = Permission::Cluster(Right::List);
+const READ: Permission = Permission::Cluster(Right::Read);
+const WRITE: Permission = Permission::Cluster(Right::Write);
+
+/// The tag opcodes use the field `name` for every kind of object.
+const TAG_OWNER_RENAMES: &[(&str, &str)] = &[
+    ("node_name", "name"),
+    ("instance_name", "name"),
+    ("group_name", "name"),
+    ("network_name", "name"),
+];
+
+const LIST_INSTANCE: Permission = Permission::Instance(Right::List);
+const OPERATE: Permission = Permission::Instance(Right::Operate);
 
 const fn flag(name: &'static str, field: &'static str) -> Argument {
     argument(name, ArgumentKind::Flag, "").sets(field)
@@ -113,13 +122,13 @@ fn instance_routes() -> Vec<Route> {
         job("DELETE /2/instances/{instance_name}", "OP_INSTANCE_REMOVE", "Remove it")
             .with_arguments(&[DRY_RUN]),
         job("GET /2/instances/{instance_name}/info", "OP_INSTANCE_QUERY_DATA", "Query its details")
-            .requires(Permission::Instance(Level::Read))
+            .requires(Permission::Instance(Right::Read))
             .with_arguments(&[flag("static", "static")])
             .without_body()
             .with_adjustment(adjust::adapt_instance_info),
         route(
             "GET /2/instances/{instance_name}/console",
-            Permission::Instance(Level::Read),
+            Permission::Instance(Right::Read),
             "Show the way to its console",
             objects::show_console,
         ),
@@ -297,7 +306,7 @@ fn tag_routes() -> Vec<Route> {
                         DRY_RUN,
                     ])
                     .with_constants(&[("kind", $kind)])
-                    .with_renames(super::v3::TAG_OWNER_RENAMES)
+                    .with_renames(TAG_OWNER_RENAMES)
                     .without_body()
             };
             [

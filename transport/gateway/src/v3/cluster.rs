@@ -1,28 +1,25 @@
-//! Version 3 handlers for cluster settings, health and balancing.
+//! Version 3 handlers for the settings of the cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use gantry_api as api;
-use gantry_model::config::images::Image;
-use gantry_model::query::Resource;
+use gantry_model::opcodes::ClusterSetParams;
+use gantry_model::params::BackendOverrides;
 
-use super::content::Json;
-use super::views;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
-use crate::tables::{self, text};
+use crate::v3::change::{Opcodes, one};
+use crate::v3::content::Json;
+use crate::v3::input::{non_empty, parse_list};
+use crate::v3::views;
 
 pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Cluster>> {
-    let count_instances = async {
-        let mut counts = BTreeMap::<String, u64>::new();
-        for row in
-            tables::to_objects(call.client.query(Resource::Instance, &["status"], &[]).await?)
-        {
-            *counts.entry(row["status"].as_str().unwrap_or("unknown").to_owned()).or_default() += 1;
-        }
-        Ok(counts)
-    };
-    let counts = call.gateway.caches.counts.get_or_compute(&call.client, count_instances).await?;
+    let mut counts = BTreeMap::<api::InstanceStatus, usize>::new();
+    for row in call.gateway.caches.v3_instances.rows(&call.client).await?.iter() {
+        *counts.entry(row.status()).or_default() += 1;
+    }
+    let counts = counts.into_iter().map(|(status, count)| api::StatusCount { status, count });
     let info = call.client.query_cluster().await?;
     let cluster = &info.cluster;
     let document = api::Cluster {
@@ -35,34 +32,32 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Cluster>> {
         hypervisors: cluster.enabled_hypervisors.iter().map(ToString::to_string).collect(),
         disk_templates: cluster.enabled_disk_templates.iter().map(ToString::to_string).collect(),
         groups: info.groups.iter().map(|group| group.name.to_string()).collect(),
-        instances: counts,
+        instances: counts.collect(),
         settings: views::object(gantry_model::compat::cluster_json(cluster, &info.master)),
     };
     Ok(Json::new(&call, &document))
 }
 
-pub(crate) async fn show_health(call: Call) -> ApiResult<Json<api::Health>> {
-    let verdict = call.client.query_health(None).await?;
-    let all = verdict.parts.into_iter().flat_map(|part| part.findings);
-    let mut findings = Vec::from_iter(all.map(views::finding));
-    findings.sort_by_key(|finding| finding.severity != api::Severity::Error);
-    Ok(Json::new(&call, &api::Health { findings }))
-}
-
-pub(crate) async fn list_os(call: Call) -> ApiResult<Json<api::List<String>>> {
-    let mut names = crate::v2::cluster::query_os_names(&call).await?;
-    let images = call.client.query_cluster().await?.cluster.images;
-    names.extend(images.iter().filter_map(Image::os_name));
-    names.sort();
-    names.dedup();
-    Ok(Json::new(&call, &api::List { items: names }))
-}
-
-pub(crate) async fn balance(call: Call) -> ApiResult<Json<api::Balance>> {
-    let group = text(&call.query_object(Resource::Group, &["name"]).await?["name"]);
-    let permit = call.gateway.caches.balancing.clone().acquire_owned().await;
-    let search = (call.gateway.options.balancer)(call.client.clone(), group);
-    // The search cannot be canceled, so it keeps its permit even if the client disconnects.
-    let search = tokio::spawn(async move { (search.await, permit) });
-    Ok(Json::new(&call, &search.await.map_err(ApiError::internal)?.0?))
+pub(crate) async fn update(_: Arc<Call>, patch: api::ClusterPatch) -> Opcodes {
+    let mut beparams = None::<BackendOverrides>;
+    for (name, text) in &patch.backend_parameters {
+        beparams
+            .get_or_insert_default()
+            .set(name, text)
+            .map_err(|error| ApiError::invalid("/backend_parameters", error))?;
+    }
+    let hypervisors = patch.hypervisors.map(|names| parse_list("/hypervisors", &names));
+    let templates = patch.disk_templates.map(|names| parse_list("/disk_templates", &names));
+    one(ClusterSetParams {
+        enabled_hypervisors: hypervisors.transpose()?,
+        enabled_disk_templates: templates.transpose()?,
+        vg_name: patch.volume_group,
+        file_storage_dir: patch.file_storage_dir,
+        shared_file_storage_dir: patch.shared_file_storage_dir,
+        auto_failover: patch.auto_failover,
+        max_running_jobs: patch.max_running_jobs,
+        beparams,
+        ndparams: non_empty(patch.node_parameters),
+        ..ClusterSetParams::default()
+    })
 }

@@ -16,7 +16,7 @@ use gantry_model::units::Millis;
 use serde_json::{Value, json};
 
 use crate::auth::RECHECK_INTERVAL;
-use crate::auth::rights::Level;
+use crate::auth::rights::Right;
 use crate::call::{Call, authorize};
 use crate::response::{ApiError, ApiResult};
 
@@ -95,8 +95,8 @@ fn text_frame(value: &Value) -> Message {
 
 async fn check_right(call: &Call, line: &Console) -> ApiResult<()> {
     let caller = call.gateway.access.revalidate(&call.caller).await?;
-    if !caller.rights.has(Level::Operate) {
-        authorize(&call.client, &caller, &line.instance.to_string(), Level::Operate).await?;
+    if !caller.rights.has(Right::Operate) {
+        authorize(&call.client, &caller, &line.instance.to_string(), Right::Operate).await?;
     }
     Ok(())
 }

@@ -3,7 +3,8 @@
 
 use std::marker::PhantomData;
 
-use gantry_model::query::Resource;
+use gantry_api::List;
+use hyper::StatusCode;
 use hyper::header::HeaderName;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
@@ -18,10 +19,6 @@ pub(crate) enum Content {
     /// Ganeti's documentation describes it.
     Ganeti,
     Json(SchemaFn),
-    /// One row with the fields that the client has chosen.
-    Row(Resource),
-    /// A page of such rows.
-    Rows(Resource),
     /// The id of a job, or its plan.
     Submitted,
     Empty,
@@ -47,12 +44,32 @@ impl Answer for HttpResponse {
     }
 }
 
+impl Answer for () {
+    const CONTENT: Content = Content::Empty;
+
+    fn into_http(self) -> HttpResponse {
+        crate::response::empty(StatusCode::NO_CONTENT)
+    }
+}
+
+pub(crate) type JsonList<T> = Json<List<T>>;
+
+impl<T: Serialize> JsonList<T> {
+    pub(crate) fn list(call: &Call, items: impl IntoIterator<Item = T>) -> Self {
+        Self::new(call, &List { items: items.into_iter().collect() })
+    }
+}
+
 /// A response whose body is a `T`, or status 304 if the client has that already.
 pub(crate) struct Json<T>(HttpResponse, PhantomData<T>);
 
 impl<T: Serialize> Json<T> {
     pub(crate) fn new(call: &Call, body: &T) -> Self {
-        Self(super::json_with_etag(call, "", body), PhantomData)
+        Self::with_etag_prefix(call, "", body)
+    }
+
+    pub(crate) fn with_etag_prefix(call: &Call, prefix: &str, body: &T) -> Self {
+        Self(super::json_with_etag(call, prefix, body), PhantomData)
     }
 
     pub(crate) fn with_header(self, name: HeaderName, value: &str) -> Self {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gantry_api as api;
 use gantry_client::Client;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::plan::ChangedObject;
@@ -19,11 +20,12 @@ use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::auth::rights::{Level, Subject};
-use crate::auth::{Caller, RECHECK_INTERVAL};
+use super::views;
+use crate::auth::rights::{Right, Subject};
+use crate::auth::{Caller, Credential, RECHECK_INTERVAL};
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
-use crate::tables::{self, equals, format_time, ignore_unknown_names, text};
+use crate::tables::{self, equals, ignore_unknown_names, text};
 use crate::{Gateway, response};
 
 /// The delay between polls. A lower value wakes every stream more often while the cluster is busy.
@@ -136,36 +138,46 @@ fn parse_cursor(id: &str) -> Option<EventCursor> {
     Some(EventCursor { position, last_job, unfinished })
 }
 
+fn object_event(time: api::Time, name: &str, event: &str) -> api::ObjectEvent {
+    api::ObjectEvent {
+        time,
+        name: name.to_owned(),
+        event: event.to_owned(),
+        job: None,
+        node: None,
+        changes: Vec::new(),
+    }
+}
+
 /// Converts a master event into the type and data of one or more API events.
 fn to_api_events(event: Event) -> Vec<(&'static str, Value)> {
     let Event { at, what } = event;
-    let time = format_time(at);
+    let time = views::time(at);
     match what {
         EventKind::Job { author, status, error } => {
-            let id = author.job;
-            let summary = author.summary;
-            let user = author.user;
-            let data = json!({
-                "time": time, "id": id, "status": status, "summary": summary, "user": user,
-                "error": error,
-            });
-            vec![("job", data)]
+            let event = api::JobEvent {
+                time,
+                id: author.job.map(|job| job.0),
+                status: views::job_status(status),
+                summary: author.summary,
+                user: author.user,
+                error,
+            };
+            vec![("job", json!(event))]
         }
         EventKind::Guest { instance, node, cause, .. } => {
-            vec![(
-                "instance",
-                json!({ "time": time, "name": instance, "event": cause, "node": node }),
-            )]
+            let event = api::ObjectEvent {
+                node: Some(node),
+                ..object_event(time, &instance, &text(&json!(cause)))
+            };
+            vec![("instance", json!(event))]
         }
         EventKind::Change { author, changes, .. } => {
-            let mut by_object = BTreeMap::<ChangedObject, Vec<Value>>::new();
+            let mut by_object = BTreeMap::<ChangedObject, Vec<api::Change>>::new();
             for change in changes {
-                let entry = json!({
-                    "field": change.field, "before": change.before, "after": change.after,
-                });
-                by_object.entry(change.object).or_default().push(entry);
+                by_object.entry(change.object.clone()).or_default().push(views::change(change));
             }
-            let event = |(object, mut changes): (ChangedObject, Vec<Value>)| {
+            let event = |(object, mut changes): (ChangedObject, Vec<api::Change>)| {
                 let name = object.name();
                 let kind = match object {
                     ChangedObject::Instance(_) => "instance",
@@ -174,16 +186,13 @@ fn to_api_events(event: Event) -> Vec<(&'static str, Value)> {
                     ChangedObject::Network(_) => "network",
                     ChangedObject::Cluster | ChangedObject::Image(_) => "cluster",
                 };
-                let whole_object = changes.iter().find(|change| change["field"] == "");
+                let whole_object = changes.iter().find(|change| change.field.is_empty());
                 let event = whole_object
-                    .map(|change| if change["after"].is_null() { "removed" } else { "added" });
-                changes.retain(|change| change["field"] != "");
+                    .map(|change| if change.after.is_null() { "removed" } else { "added" });
+                changes.retain(|change| !change.field.is_empty());
                 let event = event.unwrap_or("changed");
-                let data = json!({
-                    "time": time, "name": name, "event": event, "job": author.job,
-                    "changes": changes,
-                });
-                (kind, data)
+                let job = author.job.map(|job| job.0);
+                (kind, json!(api::ObjectEvent { job, changes, ..object_event(time, name, event) }))
             };
             by_object.into_iter().map(event).collect()
         }
@@ -203,12 +212,17 @@ fn rewind(subject: &mut Subject, event: &Value) {
 }
 
 /// Reverts one change. The old primary node's group is unknown, so the group is cleared.
-fn undo(subject: &mut Subject, change: &Value) {
+pub(super) fn undo(subject: &mut Subject, change: &Value) {
     let before = &change["before"];
     match change["field"].as_str() {
         Some("tags") => subject.tags.retain(|tag| tables::items(before).contains(&json!(tag))),
         Some("primary") => subject.group.clear(),
         Some("name") => subject.name = text(before),
+        // A project with the old name need not be the old project.
+        Some("settings.project") => subject.project = None,
+        Some("settings") if before["project"] != change["after"]["project"] => {
+            subject.project = None
+        }
         _ => {}
     }
 }
@@ -307,7 +321,7 @@ fn assign_audiences(
 }
 
 fn node_item((name, event): (&String, &&str)) -> Item {
-    let data = json!({ "time": format_time(crate::now()), "name": name, "event": event });
+    let data = json!(object_event(views::time(crate::now()), name, event));
     Item { kind: "node", audience: Audience::Nobody, frame: format_frame("node", &data) }
 }
 
@@ -386,14 +400,16 @@ impl EventStream {
     fn render<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Bytes {
         let rights = &self.caller.rights;
         let author = self.caller.author();
-        let may_read = |subject| rights.level_for(subject) >= Some(Level::Read);
+        // Its user may have jobs outside of its scope.
+        let is_token = matches!(self.caller.credential, Credential::Token(_));
+        let may_read = |subject| rights.level_for(subject) >= Some(Right::Read);
         let visible_frame = |item: &'a Item| {
             let is_selected =
                 self.types.as_ref().is_none_or(|types| types.iter().any(|kind| kind == item.kind));
             let is_visible = match &item.audience {
                 Audience::Everybody => true,
-                _ if !is_selected || rights.has(Level::Read) => is_selected,
-                Audience::Author(user) => *user == author,
+                _ if !is_selected || rights.has(Right::Read) => is_selected,
+                Audience::Author(user) => *user == author && !is_token,
                 Audience::Instance(subject) => may_read(subject),
                 Audience::OwnerChange(handover) if may_read(&handover.before) => {
                     may_read(&handover.after)

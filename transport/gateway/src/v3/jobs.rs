@@ -1,4 +1,5 @@
-//! Version 3 handlers for jobs. A user without cluster-wide rights sees only their own jobs.
+//! Version 3 handlers for jobs. A user without cluster-wide rights sees only the jobs of the
+//! members of their projects, or their own.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,17 +9,20 @@ use bytes::Bytes;
 use gantry_api as api;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
-use gantry_model::messages::USER_SOURCE;
-use gantry_model::query::{Cell, Resource};
+use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::names::ProjectName;
+use gantry_model::opcodes::OpRequest;
+use gantry_model::query::Resource;
+use gantry_model::units::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::content::Json;
 use super::events::{KEEP_ALIVE, format_frame};
-use super::views;
-use crate::auth::RECHECK_INTERVAL;
-use crate::auth::rights::Level;
+use super::{titles, views};
+use crate::auth::rights::Right;
+use crate::auth::{Caller, RECHECK_INTERVAL};
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, items, table_query, text};
@@ -35,39 +39,82 @@ pub(super) fn user_of(job: &JobRecord) -> Option<&str> {
     trail.iter().find(|entry| entry.source == USER_SOURCE).map(|entry| entry.text.as_str())
 }
 
-/// Returns the job in the path if the user has `level` or has submitted it.
-pub(crate) async fn query_visible_job(call: &Call, level: Level) -> ApiResult<JobRecord> {
+/// What decides who may see a job.
+#[derive(Clone)]
+struct Origin {
+    user: Option<String>,
+    /// Set if the user has submitted it as a member.
+    project: Option<ProjectName>,
+    received: Timestamp,
+}
+
+impl Origin {
+    fn of_record(job: &JobRecord) -> Self {
+        let mut trail = job.ops.iter().take(1).flat_map(|op| &op.input.common.reason);
+        let project = trail.find(|entry| entry.source == TENANT_SOURCE);
+        Self {
+            user: user_of(job).map(str::to_owned),
+            project: project.and_then(|entry| entry.text.parse().ok()),
+            received: job.received,
+        }
+    }
+
+    fn of_row(row: &Value) -> Self {
+        Self {
+            user: reason_in(row, USER_SOURCE).map(str::to_owned),
+            project: reason_in(row, TENANT_SOURCE).and_then(|name| name.parse().ok()),
+            received: time_in(row, "received_ts").unwrap_or_default(),
+        }
+    }
+
+    fn is_visible_to(&self, caller: &Caller) -> bool {
+        match &self.project {
+            _ if caller.rights.has(Right::Read) => true,
+            Some(project) => {
+                let membership = caller.rights.membership(project, Right::Read);
+                membership.is_some_and(|membership| membership.project_created <= self.received)
+            }
+            None => !caller.is_account() && self.user == Some(caller.author()),
+        }
+    }
+}
+
+/// Returns the job in the path if the user has `level` or may see it anyway.
+pub(crate) async fn query_visible_job(call: &Call, level: Right) -> ApiResult<JobRecord> {
     let id = call.job_id()?;
     let record = match call.client.query_jobs(vec![id]).await.map_err(ApiError::from) {
         Err(error) if error.code == "unknown_entity" => None,
         record => record?.pop(),
     };
-    let is_own = |job: &JobRecord| user_of(job) == Some(&call.caller.author());
-    let record = record.filter(|job| call.caller.rights.has(level) || is_own(job));
+    let record = record.filter(|job| {
+        call.caller.rights.has(level) || Origin::of_record(job).is_visible_to(&call.caller)
+    });
     record.ok_or_else(|| ApiError::not_found(format!("job {id} does not exist")))
 }
 
 pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Job>> {
-    Ok(Json::new(&call, &views::job(&query_visible_job(&call, Level::Read).await?)))
+    Ok(Json::new(&call, &views::job(&query_visible_job(&call, Right::Read).await?)))
 }
 
-/// The user in the column `ops` of the job table.
-fn user_in(ops: &Value) -> Option<&str> {
-    items(&ops[0]["reason"]).iter().find(|entry| entry[0] == USER_SOURCE)?[1].as_str()
+/// An entry of the reason trail in a row of the job table.
+fn reason_in<'a>(row: &'a Value, source: &str) -> Option<&'a str> {
+    items(&row["ops"][0]["reason"]).iter().find(|entry| entry[0] == source)?[1].as_str()
+}
+
+fn time_in(row: &Value, column: &str) -> Option<Timestamp> {
+    let seconds = row[column][0].as_u64()?;
+    Some(Timestamp(seconds * 1_000_000 + row[column][1].as_u64()?))
 }
 
 /// Converts a row of the job table. Returns `None` for a job that no longer exists.
 fn page_item(row: &Value) -> Option<api::JobItem> {
-    let time = |key: &str| {
-        let seconds = row[key][0].as_u64()?;
-        let micros = row[key][1].as_u64()?;
-        Some(api::Time::from_micros(seconds * 1_000_000 + micros))
-    };
+    let time = |column| time_in(row, column).map(views::time);
     Some(api::JobItem {
         id: row["id"].as_u64()?,
         status: serde_json::from_value(row["status"].clone()).ok()?,
+        title: titles::of_job(items(&row["summary"]).iter().map(text)),
         summary: Vec::from_iter(items(&row["summary"]).iter().map(text)).join(","),
-        user: user_in(&row["ops"]).map(str::to_owned),
+        user: reason_in(row, USER_SOURCE).map(str::to_owned),
         received: time("received_ts")?,
         started: time("start_ts"),
         ended: time("end_ts"),
@@ -75,26 +122,18 @@ fn page_item(row: &Value) -> Option<api::JobItem> {
 }
 
 pub(crate) async fn list_page(call: Call) -> ApiResult<Json<api::Page<api::JobItem>>> {
-    let limit = super::lists::parse_limit(&call)?;
-    let sees_all = call.caller.rights.has(Level::Read);
+    let limit = call.limit()?;
+    let sees_all = call.caller.rights.has(Right::Read);
     let after = call.text("after").map(str::parse::<u64>).transpose();
     let after = after.map_err(|_| ApiError::bad_request("after must be the number of a job"))?;
-    let fields: &[&str] = if sees_all { &["id"] } else { &["id", "ops"] };
-    let query = table_query(
-        Resource::Job,
-        fields,
-        Vec::new(),
-        super::lists::build_filter(&call, Resource::Job)?,
-    );
-    let author = call.caller.author();
-    let id = |row: Vec<Cell>| match &row[..] {
-        [Cell::Value(id)] => id.as_u64(),
-        [Cell::Value(id), Cell::Value(ops)] if user_in(ops) == Some(&author) => id.as_u64(),
-        _ => None,
-    };
-    let mut ids = Vec::from_iter(
-        call.client.query_table(&query).await?.rows.into_iter().rev().filter_map(id),
-    );
+    let fields: &[&str] = if sees_all { &["id"] } else { &["id", "ops", "received_ts"] };
+    let status = call.choice::<api::JobStatus>("status")?;
+    let filter = status.map(|status| tables::equals("status", &text(&json!(status))));
+    let query = table_query(Resource::Job, fields, Vec::new(), filter);
+    let rows = tables::to_objects(call.client.query_table(&query).await?);
+    let visible = rows.filter(|row| Origin::of_row(row).is_visible_to(&call.caller));
+    let mut ids = Vec::from_iter(visible.filter_map(|row| row["id"].as_u64()));
+    ids.reverse();
     let total = ids.len();
     ids.retain(|id| after.is_none_or(|after| *id < after));
     let next = ids.get(limit).map(|_| ids[limit - 1].to_string());
@@ -110,15 +149,21 @@ pub(crate) async fn list_page(call: Call) -> ApiResult<Json<api::Page<api::JobIt
 
 pub(crate) async fn submit(call: Call, api::NewJob { ops }: api::NewJob) -> ApiResult {
     if ops.is_empty() {
-        return Err(ApiError::bad_request("ops: a job needs at least one opcode"));
+        return Err(ApiError::invalid("/ops", "a job needs at least one opcode"));
     }
-    let read = |mut fields: api::Object| {
+    submit::submit(&call, parse_opcodes("/ops", ops)?).await
+}
+
+/// Parses opcodes in Ganeti's format.
+pub(super) fn parse_opcodes(pointer: &str, ops: Vec<api::Object>) -> ApiResult<Vec<OpRequest>> {
+    let parse = |(index, mut fields): (usize, api::Object)| {
+        let pointer = format!("{pointer}/{index}");
         let op_id = fields
             .remove("OP_ID")
-            .ok_or_else(|| ApiError::bad_request("an opcode needs an OP_ID"))?;
-        submit::build_opcode(&call, &text(&op_id), fields)
+            .ok_or_else(|| ApiError::invalid(&pointer, "an opcode needs an OP_ID"))?;
+        submit::build_opcode(&text(&op_id), fields).map_err(|error| error.at(&pointer))
     };
-    submit::submit(&call, ops.into_iter().map(read).collect::<ApiResult<_>>()?).await
+    ops.into_iter().enumerate().map(parse).collect()
 }
 
 pub(crate) async fn cancel(call: Call) -> ApiResult<Json<api::Canceled>> {
@@ -184,24 +229,24 @@ async fn poll_while_followed(
 
 /// Streams a job. Each event contains the whole job, so a reconnecting client misses nothing.
 pub(crate) async fn follow(call: Call) -> ApiResult {
-    let job = query_visible_job(&call, Level::Read).await?;
+    let job = query_visible_job(&call, Right::Read).await?;
     // Status 204 tells a browser to stop reconnecting.
     if call.header("last-event-id") == Some("end") {
         return Ok(response::empty(hyper::StatusCode::NO_CONTENT));
     }
-    let is_own = user_of(&job) == Some(&call.caller.author());
+    let origin = Origin::of_record(&job);
     let permit = call.gateway.access.acquire_stream_permit(&call.caller)?;
     let mut latest = FollowedJobs::subscribe(&call.gateway, job)?;
     let first = latest.borrow_and_update().clone();
-    let state = (latest, call.gateway, call.caller, permit);
+    let state = (latest, call.gateway, call.caller, origin, permit);
     let rest = futures_util::stream::unfold(state, move |mut state| async move {
-        let (latest, gateway, caller, _) = &mut state;
+        let (latest, gateway, caller, origin, _) = &mut state;
         let chunk = match tokio::time::timeout(RECHECK_INTERVAL, latest.changed()).await {
             Ok(changed) => changed.ok().map(|()| latest.borrow_and_update().clone())?,
             Err(_) => Bytes::from_static(KEEP_ALIVE),
         };
         let caller = gateway.access.revalidate(caller).await.ok()?;
-        (is_own || caller.rights.has(Level::Read)).then_some((chunk, state))
+        origin.is_visible_to(&caller).then_some((chunk, state))
     });
     Ok(response::events(futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest)))
 }

@@ -2,16 +2,34 @@
 //!
 //! Times are in RFC 3339, sizes are in MiB unless a name says bytes, and unknown values are null.
 
+pub(crate) mod backups;
+pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod console;
 pub(crate) mod content;
+pub(crate) mod devices;
 pub(crate) mod events;
+pub(crate) mod firewall;
+pub(crate) mod groups;
+pub(crate) mod health;
+pub(crate) mod history;
+pub(crate) mod images;
+pub(crate) mod input;
+pub(crate) mod instances;
 pub(crate) mod jobs;
-pub(crate) mod lists;
+pub(crate) mod networks;
+pub(crate) mod nodes;
+pub(crate) mod notifications;
 pub(crate) mod openapi;
+pub(crate) mod projects;
+pub(crate) mod repositories;
 pub(crate) mod session;
+pub(crate) mod snapshots;
+pub(crate) mod titles;
 pub(crate) mod usage;
+pub(crate) mod users;
 pub(crate) mod views;
+pub(crate) mod workflows;
 
 use hyper::header::{ETAG, IF_NONE_MATCH};
 use hyper::{HeaderMap, StatusCode};

@@ -7,7 +7,7 @@ use hyper::header::{LOCATION, SET_COOKIE};
 use super::content::Json;
 use super::views;
 use crate::auth::oidc::Oidc;
-use crate::auth::{Caller, cookies};
+use crate::auth::{Caller, Credential, cookies};
 use crate::call::Call;
 use crate::response;
 use crate::response::{ApiError, ApiResult, HttpResponse, ResponseExt as _};
@@ -17,6 +17,8 @@ fn session_response(call: &Call, caller: Option<&Caller>) -> Json<api::Session> 
         user: caller.map(|caller| caller.name.clone()),
         cluster: caller.and_then(|caller| caller.rights.cluster_level).map(views::right),
         instances: caller.and_then(|caller| caller.rights.highest_level()).map(views::right),
+        has_account: caller
+            .is_some_and(|caller| matches!(caller.credential, Credential::Account(..))),
         has_oidc: call.gateway.access.oidc.is_some(),
     };
     Json::new(call, &session)

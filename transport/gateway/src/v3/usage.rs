@@ -1,18 +1,22 @@
 //! Resource usage of nodes and guests. The nodes measure and store it; see `QueryUsage`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use gantry_api as api;
-use gantry_model::messages::{NodeUsage, Period, QueryUsageHistory, UsagePoint};
+use gantry_model::messages::{NodeUsage, Period, QueryUsageHistory, Usage, UsagePoint};
 use gantry_model::query::Resource;
-use serde_json::{Value, json};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
 
 use super::content::Json;
 use super::views;
+use crate::Gateway;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, items, text};
@@ -25,11 +29,17 @@ const CACHE_TTL: Duration = Duration::from_secs(5);
 /// response. A higher value saturates the connection to the daemon.
 const CONCURRENT_NODES_MAX: usize = 64;
 
+/// How long a list waits for new measurements. Healthy nodes answer in a few milliseconds.
+const LOADS_WAIT: Duration = Duration::from_millis(250);
+
+/// Measurements that are older than this are not shown, because they would mislead.
+const LOADS_AGE_MAX: Duration = Duration::from_secs(120);
+
 /// A node's query row, and its measurements if it responds.
 pub(crate) type NodeWithUsage = (Value, Option<NodeUsage>);
 
-pub(crate) async fn fetch_node_usage(call: &Call) -> ApiResult<Arc<Vec<NodeWithUsage>>> {
-    let client = call.client.clone();
+pub(crate) async fn fetch_node_usage(gateway: &Gateway) -> ApiResult<Arc<Vec<NodeWithUsage>>> {
+    let client = gateway.client.clone();
     let fetch_all = async move {
         let fields = [
             "name", "uuid", "group", "offline", "drained", "mtotal", "mfree", "dtotal", "dfree",
@@ -50,7 +60,7 @@ pub(crate) async fn fetch_node_usage(call: &Call) -> ApiResult<Arc<Vec<NodeWithU
             futures_util::stream::iter(requests).buffered(CONCURRENT_NODES_MAX).collect().await,
         ))
     };
-    call.gateway.caches.usage.get(CACHE_TTL, fetch_all).await
+    gateway.caches.usage.get(CACHE_TTL, fetch_all).await
 }
 
 /// Rounds to three decimals, which hides the noise from widening an `f32`.
@@ -58,18 +68,55 @@ fn round_to_three_decimals(value: f32) -> f64 {
     (f64::from(value) * 1e3).round() / 1e3
 }
 
-pub(crate) async fn list_node_loads(call: Call) -> ApiResult<Json<api::List<api::NodeLoad>>> {
-    let load = |(node, usage): &NodeWithUsage| {
-        let cpus = usage.as_ref().and_then(|usage| usage.machine?.cpus);
-        api::NodeLoad { node: text(&node["name"]), cpus: cpus.map(round_to_three_decimals) }
+/// What a node or a guest uses now.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Load {
+    pub(super) cpus: Option<f64>,
+    pub(super) memory_mib: Option<u64>,
+}
+
+/// By the UUID of the node or instance.
+pub(super) type Loads = Arc<HashMap<Uuid, Load>>;
+
+/// The last loads, and when newer ones were last requested.
+#[derive(Default)]
+pub(crate) struct LatestLoads(Mutex<(Loads, Option<Instant>)>);
+
+/// Returns the latest loads. A node that hangs must not delay lists, so they may be a little old.
+pub(super) async fn latest_loads(gateway: &Arc<Gateway>) -> Loads {
+    {
+        let (loads, requested) = &mut *gateway.caches.loads.0.lock();
+        match requested.map(|time| time.elapsed()) {
+            Some(age) if age < CACHE_TTL => return Arc::clone(loads),
+            Some(age) if age < LOADS_AGE_MAX => {}
+            _ => *loads = Loads::default(),
+        }
+        *requested = Some(Instant::now());
+    }
+    let _continues = timeout(LOADS_WAIT, tokio::spawn(update_loads(Arc::clone(gateway)))).await;
+    Arc::clone(&gateway.caches.loads.0.lock().0)
+}
+
+async fn update_loads(gateway: Arc<Gateway>) {
+    let load = |usage: &Usage| Load {
+        cpus: usage.cpus.map(round_to_three_decimals),
+        memory_mib: Some(usage.memory_bytes >> 20),
     };
-    let items = fetch_node_usage(&call).await?.iter().map(load).collect();
-    Ok(Json::new(&call, &api::List { items }))
+    let mut loads = HashMap::new();
+    for (node, usage) in fetch_node_usage(&gateway).await.unwrap_or_default().iter() {
+        let Some(usage) = usage else { continue };
+        loads
+            .extend(text(&node["uuid"]).parse::<Uuid>().ok().zip(usage.machine.as_ref().map(load)));
+        loads.extend(usage.guests.iter().map(|(instance, _, usage)| (instance.0, load(usage))));
+    }
+    gateway.caches.loads.0.lock().0 = Arc::new(loads);
 }
 
 fn parse_period(call: &Call) -> ApiResult<Period> {
-    serde_json::from_value(json!(call.text("period").unwrap_or("hour")))
-        .map_err(|_| ApiError::bad_request("period must be hour or day"))
+    Ok(match call.choice("period")? {
+        None | Some(api::Period::Hour) => Period::Hour,
+        Some(api::Period::Day) => Period::Day,
+    })
 }
 
 fn history_response(call: &Call, mut points: Vec<UsagePoint>) -> ApiResult<Json<api::Usage>> {

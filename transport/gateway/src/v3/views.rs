@@ -1,17 +1,21 @@
 //! Converts the cluster's types to those of the API.
 
 use gantry_api as api;
+use gantry_model::config::CaptureMode;
 use gantry_model::jobs::locks::LockMode;
 use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
 use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, OpRecord};
-use gantry_model::opcodes::JobStatus;
+use gantry_model::opcodes::{JobStatus, SubmittedJobs};
 use gantry_model::units::Timestamp;
-use gantry_model::verify::{Finding, ObjectType};
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::jobs::user_of;
-use crate::auth::rights::Level;
+use super::titles;
+use crate::auth::rights::Right;
+use crate::response::error_code;
+use crate::tables::text;
 
 pub(super) fn time(at: Timestamp) -> api::Time {
     api::Time::from_micros(at.0)
@@ -23,48 +27,53 @@ pub(super) fn object(value: Value) -> api::Object {
     fields
 }
 
-pub(super) fn right(level: Level) -> api::Right {
+pub(super) fn right(level: Right) -> api::Right {
     match level {
-        Level::List => api::Right::List,
-        Level::Read => api::Right::Read,
-        Level::Operate => api::Right::Operate,
-        Level::Write => api::Right::Write,
+        Right::List => api::Right::List,
+        Right::Read => api::Right::Read,
+        Right::Operate => api::Right::Operate,
+        Right::Manage => api::Right::Manage,
+        Right::Write => api::Right::Write,
     }
 }
 
-pub(super) fn finding(Finding { object, problem, since, cause }: Finding) -> api::Finding {
-    api::Finding {
-        code: problem.code.as_str().to_owned(),
-        severity: if problem.is_error { api::Severity::Error } else { api::Severity::Warning },
-        object_type: match problem.code.object_type() {
-            ObjectType::Cluster => api::ObjectType::Cluster,
-            ObjectType::Group => api::ObjectType::Group,
-            ObjectType::Node => api::ObjectType::Node,
-            ObjectType::Instance => api::ObjectType::Instance,
-            ObjectType::Repository => api::ObjectType::Repository,
-        },
-        object,
-        text: problem.text,
-        fix: problem.fix,
-        since: since.map(time),
-        cause,
+pub(super) fn texts(values: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+    values.into_iter().map(|value| value.to_string()).collect()
+}
+
+pub(super) fn consistency(mode: CaptureMode) -> api::Consistency {
+    match mode {
+        CaptureMode::Stopped => api::Consistency::Stopped,
+        CaptureMode::Frozen => api::Consistency::Frozen,
+        CaptureMode::Running => api::Consistency::Running,
     }
+}
+
+/// Writes the values of parameters as the command line takes them.
+pub(super) fn parameters(values: api::Object) -> api::Parameters {
+    let as_text = |value: &Value| if value.is_null() { String::new() } else { text(value) };
+    values.into_iter().map(|(name, value)| (name, as_text(&value))).collect()
 }
 
 pub(super) fn job(record: &JobRecord) -> api::Job {
     let item = api::JobItem {
         id: record.id.0,
         status: job_status(record.status()),
+        title: titles::of_job(record.ops.iter().map(|op| op.input.op.summary())),
         summary: record.summary(),
         user: user_of(record).map(str::to_owned),
         received: time(record.received),
         started: record.start.map(time),
         ended: record.end.map(time),
     };
-    api::Job { item, ops: record.ops.iter().map(op).collect() }
+    let results =
+        record.ops.iter().filter_map(|op| op.result.as_ref().filter(|result| result.is_object()));
+    let submitted = results.filter_map(|result| SubmittedJobs::deserialize(result).ok());
+    let follow_ups = submitted.flat_map(|submitted| submitted.jobs).map(|job| job.id.0).collect();
+    api::Job { item, ops: record.ops.iter().map(op).collect(), follow_ups }
 }
 
-fn job_status(status: JobStatus) -> api::JobStatus {
+pub(super) fn job_status(status: JobStatus) -> api::JobStatus {
     match status {
         JobStatus::Queued => api::JobStatus::Queued,
         JobStatus::Waiting => api::JobStatus::Waiting,
@@ -83,11 +92,12 @@ fn op(record: &OpRecord) -> api::Op {
         kind: line.kind.as_str().to_owned(),
         text: line.text.clone(),
     });
-    let error = record.fault.as_ref().map(|fault| api::Failure {
-        code: fault.code.as_str().to_owned(),
-        detail: fault.one_line(),
-    });
+    let error = record
+        .fault
+        .as_ref()
+        .map(|fault| api::Failure { code: error_code(fault).to_owned(), detail: fault.one_line() });
     api::Op {
+        title: titles::of_opcode(&record.input.op.summary()),
         summary: record.input.op.summary(),
         status: job_status(record.status),
         input: object(record.input.input_fields()),
@@ -116,12 +126,13 @@ fn planned_op(plan: OpPlan) -> api::PlannedOp {
     let stages = plan.locks.into_iter().map(|stage| stage.into_iter().map(planned_lock).collect());
     let submitted = plan.submits.iter().flat_map(|job| &job.ops);
     api::PlannedOp {
+        title: titles::of_opcode(&plan.summary),
         summary: plan.summary,
         locks: stages.collect(),
         nodes: plan.nodes,
         steps: plan.steps.into_iter().map(planned_step).collect(),
         changes: plan.changes.into_iter().map(change).collect(),
-        submits: submitted.map(|request| request.op.summary()).collect(),
+        submits: submitted.map(|request| titles::of_opcode(&request.op.summary())).collect(),
     }
 }
 
@@ -138,6 +149,6 @@ fn planned_step(step: PlannedStep) -> api::PlannedStep {
     api::PlannedStep { name, action, node, undo, may_fail }
 }
 
-fn change(PlannedChange { object, field, before, after }: PlannedChange) -> api::Change {
+pub(super) fn change(PlannedChange { object, field, before, after }: PlannedChange) -> api::Change {
     api::Change { object: object.to_string(), field, before, after }
 }

@@ -1,0 +1,171 @@
+//! The routes for instances and their devices.
+
+use super::{
+    AFTER, LIMIT, MANAGE, MANAGE_SOME, OPERATE, PERIOD, READ_INSTANCE, READ_SOME, WRITE, choice,
+    operation,
+};
+use crate::routes::{Argument, ArgumentKind, Mode, Route, argument};
+use crate::v3::content::Content;
+use crate::v3::{console, devices, history, instances, snapshots, usage};
+
+const INSTANCE_LIST: &[Argument] = &[
+    argument(
+        "search",
+        ArgumentKind::Text,
+        "Words that are each part of its name or node, or a tag, project or address.",
+    ),
+    choice::<gantry_api::InstanceStatus>("status", "Only the instances with this status."),
+    argument("node", ArgumentKind::Text, "Only those that this node runs."),
+    argument("project", ArgumentKind::Text, "Only those of this project."),
+    choice::<gantry_api::InstanceOrder>(
+        "sort",
+        "The default is `name`. With any other, changes can shift the pages.",
+    ),
+    argument("descending", ArgumentKind::Flag, "Reverses the order."),
+    LIMIT,
+    AFTER,
+];
+
+pub(super) fn instance_routes() -> Vec<Route> {
+    vec![
+        operation("list_instances", "GET /3/instances", READ_SOME)
+            .summary("List instances")
+            .answers(instances::list)
+            .with_arguments(INSTANCE_LIST),
+        operation("create_instance", "POST /3/instances", MANAGE_SOME)
+            .summary("Create an instance")
+            .submits(instances::create),
+        operation("get_instance", "GET /3/instances/{instance_name}", READ_INSTANCE)
+            .summary("Show an instance")
+            .answers(instances::show),
+        operation("update_instance", "PATCH /3/instances/{instance_name}", MANAGE)
+            .summary("Change an instance")
+            .submits(instances::update),
+        operation("delete_instance", "DELETE /3/instances/{instance_name}", MANAGE)
+            .summary("Remove an instance with its disks")
+            .submits(instances::delete),
+        operation(
+            "get_instance_history",
+            "GET /3/instances/{instance_name}/history",
+            READ_INSTANCE,
+        )
+        .summary("List its latest changes, newest first")
+        .answers(history::of_instance)
+        .with_arguments(&[LIMIT]),
+        operation("get_instance_usage", "GET /3/instances/{instance_name}/usage", READ_INSTANCE)
+            .summary("Show what it has used")
+            .answers(usage::show_instance_history)
+            .with_arguments(&[PERIOD]),
+        operation("open_serial_console", "GET /3/instances/{instance_name}/serial", OPERATE)
+            .summary("Use its serial console")
+            .answers(console::open_serial)
+            .returns(Content::WebSocket),
+        operation("open_display", "GET /3/instances/{instance_name}/display", OPERATE)
+            .summary("Use its VNC display")
+            .answers(console::open_display)
+            .returns(Content::WebSocket),
+    ]
+}
+
+pub(super) fn instance_action_routes() -> Vec<Route> {
+    vec![
+        operation("start_instance", "POST /3/instances/{instance_name}/start", OPERATE)
+            .summary("Start an instance")
+            .submits(instances::start),
+        operation("stop_instance", "POST /3/instances/{instance_name}/stop", OPERATE)
+            .summary("Stop an instance")
+            .submits(instances::stop)
+            .with_mode(Mode::Urgent),
+        operation("reboot_instance", "POST /3/instances/{instance_name}/reboot", OPERATE)
+            .summary("Stop an instance and start it again")
+            .submits(instances::reboot),
+        operation("reinstall_instance", "POST /3/instances/{instance_name}/reinstall", MANAGE)
+            .summary("Reinstall an instance")
+            .submits(instances::reinstall),
+        operation("migrate_instance", "POST /3/instances/{instance_name}/migrate", WRITE)
+            .summary("Move an instance to another node")
+            .submits(instances::migrate),
+        operation("fail_over_instance", "POST /3/instances/{instance_name}/failover", WRITE)
+            .summary("Restart an instance on another node")
+            .submits(instances::fail_over),
+        operation("clone_instance", "POST /3/instances/{instance_name}/clone", WRITE)
+            .summary("Clone an instance")
+            .submits(instances::clone),
+        operation("rename_instance", "POST /3/instances/{instance_name}/rename", WRITE)
+            .summary("Rename an instance")
+            .submits(instances::rename),
+    ]
+}
+
+pub(super) fn disk_routes() -> Vec<Route> {
+    vec![
+        operation("list_disks", "GET /3/instances/{instance_name}/disks", READ_INSTANCE)
+            .summary("List disks")
+            .answers(devices::list_disks),
+        operation("add_disk", "POST /3/instances/{instance_name}/disks", MANAGE)
+            .summary("Add a disk")
+            .submits(devices::add_disk),
+        operation("grow_disk", "PATCH /3/instances/{instance_name}/disks/{disk}", MANAGE)
+            .summary("Grow a disk")
+            .submits(devices::grow_disk),
+        operation("delete_disk", "DELETE /3/instances/{instance_name}/disks/{disk}", MANAGE)
+            .summary("Remove a disk with its data")
+            .submits(devices::delete_disk),
+        operation("activate_disks", "POST /3/instances/{instance_name}/activate-disks", WRITE)
+            .summary("Reconnect the replicas")
+            .submits(devices::activate_disks),
+        operation("replace_disks", "POST /3/instances/{instance_name}/replace-disks", WRITE)
+            .summary("Replace replicas")
+            .submits(devices::replace_disks),
+    ]
+}
+
+pub(super) fn interface_routes() -> Vec<Route> {
+    vec![
+        operation("list_interfaces", "GET /3/instances/{instance_name}/interfaces", READ_INSTANCE)
+            .summary("List interfaces")
+            .answers(devices::list_interfaces),
+        operation("add_interface", "POST /3/instances/{instance_name}/interfaces", MANAGE)
+            .summary("Add an interface")
+            .submits(devices::add_interface),
+        operation(
+            "update_interface",
+            "PATCH /3/instances/{instance_name}/interfaces/{interface}",
+            WRITE,
+        )
+        .summary("Change an interface")
+        .submits(devices::update_interface),
+        operation(
+            "delete_interface",
+            "DELETE /3/instances/{instance_name}/interfaces/{interface}",
+            MANAGE,
+        )
+        .summary("Remove an interface")
+        .submits(devices::delete_interface),
+    ]
+}
+
+pub(super) fn snapshot_routes() -> Vec<Route> {
+    vec![
+        operation("list_snapshots", "GET /3/instances/{instance_name}/snapshots", READ_INSTANCE)
+            .summary("List snapshots")
+            .answers(snapshots::list),
+        operation("create_snapshot", "POST /3/instances/{instance_name}/snapshots", MANAGE)
+            .summary("Take a snapshot")
+            .submits(snapshots::create),
+        operation(
+            "revert_snapshot",
+            "POST /3/instances/{instance_name}/snapshots/{snapshot_name}/revert",
+            MANAGE,
+        )
+        .summary("Revert a stopped instance")
+        .submits(snapshots::revert),
+        operation(
+            "delete_snapshot",
+            "DELETE /3/instances/{instance_name}/snapshots/{snapshot_name}",
+            MANAGE,
+        )
+        .summary("Remove a snapshot")
+        .submits(snapshots::delete),
+    ]
+}

@@ -1,0 +1,110 @@
+//! The routes for nodes, groups, networks and the firewall.
+
+use super::{PERIOD, READ, READ_SOME, WRITE, operation};
+use crate::routes::{Mode, Route};
+use crate::v3::{firewall, groups, networks, nodes, usage};
+
+pub(super) fn node_routes() -> Vec<Route> {
+    vec![
+        operation("list_nodes", "GET /3/nodes", READ).summary("List nodes").answers(nodes::list),
+        operation("get_node", "GET /3/nodes/{node_name}", READ)
+            .summary("Show a node")
+            .answers(nodes::show),
+        operation("update_node", "PATCH /3/nodes/{node_name}", WRITE)
+            .summary("Change a node")
+            .submits(nodes::update),
+        operation("delete_node", "DELETE /3/nodes/{node_name}", WRITE)
+            .summary("Remove an empty node")
+            .submits(nodes::delete),
+        operation("evacuate_node", "POST /3/nodes/{node_name}/evacuate", WRITE)
+            .summary("Take a node out of service")
+            .submits(nodes::evacuate),
+        operation("recover_node", "POST /3/nodes/{node_name}/recover", WRITE)
+            .summary("Restart the instances of a dead node")
+            .submits(nodes::recover)
+            .with_mode(Mode::Urgent),
+        operation("make_master", "POST /3/nodes/{node_name}/make-master", WRITE)
+            .summary("Make a candidate the master")
+            .answers(nodes::make_master),
+        operation("forecast_failure", "GET /3/nodes/{node_name}/forecast", READ)
+            .summary("Show what its failure would do")
+            .answers(nodes::forecast),
+        operation("get_node_usage", "GET /3/nodes/{node_name}/usage", READ)
+            .summary("Show what it has used")
+            .answers(usage::show_node_history)
+            .with_arguments(&[PERIOD]),
+        operation("list_storage", "GET /3/storage", READ)
+            .summary("List the storage of the nodes")
+            .answers(nodes::list_storage),
+    ]
+}
+
+pub(super) fn group_routes() -> Vec<Route> {
+    vec![
+        operation("list_groups", "GET /3/groups", READ)
+            .summary("List node groups")
+            .answers(groups::list),
+        operation("create_group", "POST /3/groups", WRITE)
+            .summary("Create a node group")
+            .submits(groups::create),
+        operation("get_group", "GET /3/groups/{group_name}", READ)
+            .summary("Show a node group")
+            .answers(groups::show),
+        operation("update_group", "PATCH /3/groups/{group_name}", WRITE)
+            .summary("Change a node group")
+            .submits(groups::update),
+        operation("delete_group", "DELETE /3/groups/{group_name}", WRITE)
+            .summary("Remove an empty node group")
+            .submits(groups::delete),
+        operation("propose_balance", "GET /3/groups/{group_name}/balance", READ)
+            .summary("Propose moves")
+            .answers(groups::balance),
+    ]
+}
+
+pub(super) fn network_routes() -> Vec<Route> {
+    vec![
+        operation("list_networks", "GET /3/networks", READ_SOME)
+            .summary("List networks")
+            .answers(networks::list),
+        operation("create_network", "POST /3/networks", WRITE)
+            .summary("Create a network")
+            .submits(networks::create),
+        operation("get_network", "GET /3/networks/{network_name}", READ)
+            .summary("Show a network")
+            .answers(networks::show),
+        operation("update_network", "PATCH /3/networks/{network_name}", WRITE)
+            .summary("Change a network")
+            .submits(networks::update),
+        operation("delete_network", "DELETE /3/networks/{network_name}", WRITE)
+            .summary("Remove a network")
+            .submits(networks::delete),
+        operation("connect_network", "PUT /3/networks/{network_name}/groups/{group_name}", WRITE)
+            .summary("Connect a node group")
+            .submits(networks::connect),
+        operation(
+            "disconnect_network",
+            "DELETE /3/networks/{network_name}/groups/{group_name}",
+            WRITE,
+        )
+        .summary("Disconnect a node group")
+        .submits(networks::disconnect),
+    ]
+}
+
+pub(super) fn firewall_routes() -> Vec<Route> {
+    vec![
+        operation("list_rule_sets", "GET /3/firewall", READ)
+            .summary("List rule sets")
+            .answers(firewall::list),
+        operation("create_rule_set", "POST /3/firewall", WRITE)
+            .summary("Create a rule set")
+            .submits(firewall::create),
+        operation("update_rule_set", "PATCH /3/firewall/{rule_set_name}", WRITE)
+            .summary("Replace its rules")
+            .submits(firewall::update),
+        operation("delete_rule_set", "DELETE /3/firewall/{rule_set_name}", WRITE)
+            .summary("Remove a rule set")
+            .submits(firewall::delete),
+    ]
+}

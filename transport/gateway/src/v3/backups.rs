@@ -1,0 +1,148 @@
+//! Version 3 handlers for backups.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use gantry_api as api;
+use gantry_client::View;
+use gantry_model::names::{InstanceName, RepositoryName};
+use gantry_model::opcodes::{
+    BackupCatalog, BackupCreate, BackupDrill, BackupPrune, BackupRestoreDisks, CreateMode,
+    InstanceCreate, NicRequest,
+};
+use gantry_model::query::Resource;
+use gantry_model::units::Timestamp;
+use hyper::StatusCode;
+use serde::Deserialize;
+
+use crate::call::Call;
+use crate::response::{ApiError, ApiResult};
+use crate::v3::change::{Opcodes, one, run_query};
+use crate::v3::content::{Json, JsonList};
+use crate::v3::input::{NoBody, parse, parse_optional};
+use crate::v3::instances::choose_template;
+use crate::v3::views;
+
+#[derive(Deserialize)]
+struct Identity {
+    name: InstanceName,
+    ctime: Timestamp,
+}
+
+impl View for Identity {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+/// Newest first.
+async fn read_catalog(
+    call: &Call,
+    repository: &RepositoryName,
+    instance_name: Option<InstanceName>,
+) -> ApiResult<Vec<api::Backup>> {
+    let op = BackupCatalog { repository: Some(repository.clone()), instance_name };
+    let mut rows = match run_query(call, op).await {
+        // For the command line, an instance without backups is a typing error.
+        Err(error) if error.code == "wrong_input" => Vec::new(),
+        rows => rows?,
+    };
+    rows.sort_by_key(|row| Reverse(row.id));
+    let backups = rows.into_iter().map(|row| api::Backup {
+        id: row.id.to_string(),
+        repository: repository.to_string(),
+        instance: row.instance.map(String::from),
+        created: api::Time::from_micros(row.id.0),
+        consistency: row.capture.map(views::consistency),
+        disk_bytes: row.disk_bytes,
+        stored_bytes: row.sent_bytes,
+        is_damaged: row.is_damaged,
+    });
+    Ok(backups.collect())
+}
+
+pub(crate) async fn of_instance(call: Call) -> ApiResult<Json<api::InstanceBackups>> {
+    let instance: Identity = call.client.get(call.key()).await?;
+    let mut items = Vec::new();
+    let mut unreadable_repositories = Vec::new();
+    for (repository, _) in call.client.query_repositories().await? {
+        match read_catalog(&call, &repository.name, Some(instance.name.clone())).await {
+            Ok(backups) => items.extend(backups),
+            Err(error) if error.status == StatusCode::TOO_MANY_REQUESTS => return Err(error),
+            Err(_) => unreadable_repositories.push(repository.name.to_string()),
+        }
+    }
+    // Older ones belong to an earlier instance with this name, and perhaps to other people.
+    items.retain(|backup| backup.created >= views::time(instance.ctime));
+    items.sort_by_key(|backup| Reverse(backup.created));
+    Ok(Json::new(&call, &api::InstanceBackups { items, unreadable_repositories }))
+}
+
+pub(crate) async fn of_repository(call: Call) -> ApiResult<JsonList<api::Backup>> {
+    let name = call.parameter("repository_name")?;
+    if call.client.query_repositories().await?.iter().all(|(known, _)| known.name != name) {
+        return Err(ApiError::not_found(format!("there is no repository {name}")));
+    }
+    let instance = call.text("instance").map(str::parse).transpose();
+    let instance = instance.map_err(ApiError::bad_request)?;
+    Ok(Json::list(&call, read_catalog(&call, &name, instance).await?))
+}
+
+pub(crate) async fn create(call: Arc<Call>, choice: api::RepositoryChoice) -> Opcodes {
+    one(BackupCreate {
+        instance_name: call.instance_name()?,
+        repository: parse_optional("/repository", choice.repository)?,
+        full: false,
+    })
+}
+
+pub(crate) async fn drill(call: Arc<Call>, choice: api::RepositoryChoice) -> Opcodes {
+    one(BackupDrill {
+        instance_name: call.instance_name()?,
+        repository: parse_optional("/repository", choice.repository)?,
+        pattern: None,
+        timeout: None,
+        disk_template: None,
+    })
+}
+
+pub(crate) async fn restore(call: Arc<Call>, request: api::Restore) -> Opcodes {
+    one(BackupRestoreDisks {
+        instance_name: call.instance_name()?,
+        repository: parse_optional("/repository", request.repository)?,
+        source: None,
+        backup: Some(request.backup),
+        disks: Vec::new(),
+    })
+}
+
+pub(crate) async fn restore_as_new(call: Arc<Call>, request: api::RestoreAsNew) -> Opcodes {
+    let project = parse_optional("/project", request.project)?;
+    let template = choose_template(&call, request.disk_template, project.as_ref()).await?;
+    let original: InstanceName = parse("/instance", &request.instance)?;
+    // For an instance without interfaces, this request would add one on the default bridge.
+    let counts = call
+        .client
+        .list_column::<u32>(Resource::Instance, "nic.count", &[original.to_string()])
+        .await;
+    let changes_nics = request.new_addresses && counts.is_ok_and(|counts| counts != [0]);
+    let new_mac = NicRequest { mac: Some("generate".to_owned()), ..NicRequest::default() };
+    one(InstanceCreate {
+        mode: CreateMode::Restore,
+        repository: Some(call.parameter("repository_name")?),
+        backup: Some(call.parameter("backup_id")?),
+        src_path: Some(original.into()),
+        pnode: parse_optional("/node", request.node)?,
+        nics: Vec::from_iter(changes_nics.then_some(new_mac)),
+        settings: project.map(|name| [("project".to_owned(), name.to_string())].into()),
+        start: false,
+        ..InstanceCreate::new(parse("/name", &request.name)?, template)
+    })
+}
+
+pub(crate) async fn delete(call: Arc<Call>, _: NoBody) -> Opcodes {
+    one(BackupPrune {
+        repository: Some(call.parameter("repository_name")?),
+        instance_name: None,
+        backups: vec![call.parameter("backup_id")?],
+        scheduled: false,
+    })
+}

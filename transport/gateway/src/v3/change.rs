@@ -1,0 +1,105 @@
+//! Checks and submits the job of a request. Whatever the job would refuse now is an error of the
+//! request, so clients need not wait for a job to learn of a typing error.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use gantry_client::ClientError;
+use gantry_model::opcodes::{OpCode, OpRequest, Operation, TagsDel, TagsSet};
+use gantry_model::query::Resource;
+use gantry_model::tags::TagObject;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::dispatch::audit_denial;
+use crate::response::{ApiError, ApiResult};
+use crate::routes::Mode;
+use crate::submit;
+use crate::tables::text;
+use crate::v3::input::blame;
+
+/// The opcodes of the job that carries out a request.
+pub(crate) type Opcodes = ApiResult<Vec<OpCode>>;
+
+type Builder = Box<dyn FnOnce(Arc<Call>) -> BoxFuture<'static, Opcodes> + Send>;
+
+pub(super) fn one(op: impl Into<OpCode>) -> Opcodes {
+    Ok(vec![op.into()])
+}
+
+pub(super) fn tag_changes(
+    object: TagObject,
+    add: Vec<String>,
+    remove: Vec<String>,
+) -> impl Iterator<Item = OpCode> {
+    let removal =
+        (!remove.is_empty()).then(|| TagsDel { object: object.clone(), tags: remove }.into());
+    let addition = (!add.is_empty()).then(|| TagsSet { object, tags: add }.into());
+    removal.into_iter().chain(addition)
+}
+
+/// Runs an opcode that only reads, within the user's rate limit.
+pub(super) async fn run_query<O: Operation + Into<OpCode>>(
+    call: &Call,
+    op: O,
+) -> ApiResult<O::Output> {
+    call.gateway.access.count_change(&call.caller)?;
+    serde_json::from_value(submit::run_read_only(&call.client, op).await?)
+        .map_err(ApiError::internal)
+}
+
+/// Makes a change that is not a job. `details` goes into the audit log.
+pub(super) async fn run_at_once<T: Serialize + DeserializeOwned>(
+    call: &Call,
+    details: Value,
+    change: impl Future<Output = Result<T, ClientError>>,
+) -> ApiResult<T> {
+    let result = call.run_audited(details, async { Ok(json!(change.await?)) }).await;
+    serde_json::from_value(result.map_err(|error| blame(&call.body, error))?)
+        .map_err(ApiError::internal)
+}
+
+pub(crate) async fn handle(mut call: Call, build: Builder) -> ApiResult {
+    let found = complete_name(&mut call).await;
+    let call = Arc::new(call);
+    let result = async {
+        found?;
+        let ops = build(Arc::clone(&call)).await?;
+        check_and_submit(&call, ops).await.map_err(|error| blame(&call.body, error))
+    };
+    let error = match result.await {
+        Err(error) if error.status.is_client_error() => error,
+        result => return result,
+    };
+    // The first attempt may have created or removed the object.
+    if let Some(client) = submit::idempotent_client(&call)
+        && let Some(job) = client.find_earlier_submission().await?.pop()
+    {
+        return Ok(submit::accepted(&call, job));
+    }
+    Err(audit_denial(&call, error).await)
+}
+
+/// Replaces a UUID or an abbreviation in the path with the object's name.
+async fn complete_name(call: &mut Call) -> ApiResult<()> {
+    let kind = call.parameters.first().and_then(|(name, _)| name.strip_suffix("_name"));
+    if let Some(resource) = kind.and_then(Resource::from_name).filter(|_| call.subject.is_none()) {
+        call.parameters[0].1 = text(&call.query_object(resource, &["name"]).await?["name"]);
+    }
+    Ok(())
+}
+
+async fn check_and_submit(call: &Call, ops: Vec<OpCode>) -> ApiResult {
+    if ops.is_empty() {
+        return Err(ApiError::bad_request("the body has nothing to change"));
+    }
+    let job = submit::build_job(call, ops.into_iter().map(OpRequest::from).collect())?;
+    if !call.flag("plan") && call.route.mode != Mode::Urgent {
+        call.gateway.access.count_change(&call.caller)?;
+        call.client.plan(job.clone()).await?;
+        call.gateway.access.refund_change(&call.caller);
+    }
+    submit::submit_job(call, job).await
+}

@@ -1,0 +1,16 @@
+//! Version 3 handlers for instances.
+
+mod actions;
+mod create;
+mod details;
+mod list;
+mod login;
+mod update;
+
+pub(crate) use self::actions::{
+    clone, delete, fail_over, migrate, reboot, reinstall, rename, start, stop,
+};
+pub(crate) use self::create::{choose_template, create};
+pub(crate) use self::details::{parse_etag, show};
+pub(crate) use self::list::{ListedInstance, list};
+pub(crate) use self::update::update;
