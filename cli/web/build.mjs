@@ -1,52 +1,65 @@
-// Builds dist/, which is committed: `cargo build` must not need Node.js. src/web.rs of the gateway
-// lists the files.
-import { copyFileSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+// Builds dist/, which is committed: `cargo build` must not need Node.js.
+import {
+  copyFileSync,
+  existsSync,
+  readFileSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { basename } from "node:path";
 import { build } from "esbuild";
 
-// The large libraries are loaded only by the pages that need them.
-const lazy = ["graphs", "serial", "display"];
-const loadLazily = {
-  name: "lazy",
-  setup: (bundler) =>
-    bundler.onResolve({ filter: /\/lazy\// }, ({ path, kind }) =>
-      kind === "dynamic-import" ? { path: `./${path.split("/").pop()}.js`, external: true } : null,
-    ),
-};
-
 rmSync("dist", { recursive: true, force: true });
-await build({
+const { metafile } = await build({
   entryPoints: [
     { in: "src/index.tsx", out: "index" },
-    { in: "src/style.css", out: "index" },
-    ...lazy.map((name) => ({ in: `src/lazy/${name}.ts`, out: name })),
+    { in: "src/styles/index.css", out: "index" },
   ],
   outdir: "dist",
   bundle: true,
+  splitting: true,
   minify: true,
   format: "esm",
   target: "es2022",
   legalComments: "none",
-  plugins: [loadLazily],
+  metafile: true,
 });
-for (const name of ["index.html", "icon.svg"]) copyFileSync(`src/${name}`, `dist/${name}`);
+copyFileSync("src/icon.svg", "dist/icon.svg");
+writeFileSync("dist/index.html", pageWithPreloads());
+writeFileSync(
+  "dist/licenses.txt",
+  bundledPackages()
+    .map(notice)
+    .join(`\n${"=".repeat(78)}\n`),
+);
 
-const { dependencies } = JSON.parse(readFileSync("package.json", "utf8"));
-const notice = ([name, version]) => {
-  const texts = ["", "/vendor/pako"]
-    .map((subdirectory) => `node_modules/${name}${subdirectory}`)
-    .flatMap((directory) => filesIn(directory).map((file) => `${directory}/${file}`))
+/** Otherwise the browser would ask for the shared chunks only after it has parsed index.js. */
+function pageWithPreloads() {
+  const links = metafile.outputs["dist/index.js"].imports
+    .filter(({ kind }) => kind === "import-statement")
+    .map(({ path }) => `  <link rel="modulepreload" href="${basename(path)}" />\n  `);
+  return readFileSync("src/index.html", "utf8").replace("</head>", `${links.join("")}</head>`);
+}
+
+function bundledPackages() {
+  const directories = Object.values(metafile.outputs)
+    .flatMap((output) => Object.keys(output.inputs))
+    .flatMap((path) => path.match(/^.*node_modules\/(?:@[^/]+\/)?[^/]+/) ?? []);
+  return [...new Set(directories)].sort();
+}
+
+function notice(directory) {
+  const { name, version, license } = JSON.parse(readFileSync(`${directory}/package.json`, "utf8"));
+  const texts = [directory, `${directory}/vendor/pako`]
+    .filter((path) => existsSync(path))
+    .flatMap((path) =>
+      readdirSync(path)
+        .sort()
+        .map((file) => `${path}/${file}`),
+    )
     .filter((path) => /\/(licen[sc]e|authors)[^/]*$/i.test(path))
     .map((path) => readFileSync(path, "utf8"));
   const source = `https://www.npmjs.com/package/${name}/v/${version}`;
-  return `${name} ${version}\nSource: ${source}\n\n${texts.join("\n")}`;
-};
-const notices = Object.entries(dependencies).map(notice);
-writeFileSync("dist/licenses.txt", notices.join(`\n${"=".repeat(78)}\n`));
-
-function filesIn(directory) {
-  try {
-    return readdirSync(directory).sort();
-  } catch {
-    return [];
-  }
+  return `${name} ${version} (${license})\nSource: ${source}\n\n${texts.join("\n")}`;
 }

@@ -1,9 +1,3 @@
-import type { Instance } from "./api";
-
-/** The IP addresses of an instance, interface by interface. */
-export const addresses = (instance: Instance) =>
-  instance["nic.ips"].flatMap((ip, index) => [ip, instance["nic.ip6s"][index]]).filter(Boolean);
-
 export const count = (n: number, noun: string) =>
   `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
 
@@ -16,15 +10,36 @@ export function bytes(amount: number): string {
 
 export const mib = (amount: number) => bytes(amount * 2 ** 20);
 
-export const dateTime = (time: string) =>
-  new Date(time).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
+export const decimal = (amount: number) => `${Number(amount.toFixed(2))}`;
 
-export function duration(from: string, to: string): string {
-  const ms = Date.parse(to) - Date.parse(from);
+export const dateTime = (time: string | number | null | undefined) =>
+  time ? new Date(time).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "short" }) : "";
+
+export const clock = (time: string) => new Date(time).toLocaleTimeString();
+
+export function duration(ms: number): string {
   if (ms < 1000) return `${ms} ms`;
   return ms < 120_000 ? `${Number((ms / 1000).toFixed(1))} s` : `${Math.round(ms / 60_000)} min`;
 }
 
+export const words = (identifier: string) => identifier.replaceAll("_", " ");
+
+export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+
+export const commas = (items: (string | false | null | undefined)[]) =>
+  items.filter(Boolean).join(", ");
+
+export const osName = (os: string) => os.replace(/^image:/, "");
+
+export const userName = (user: string | null | undefined) =>
+  user?.replace(/@api$|^gnt:(client:)?/, "");
+
 /** Returns the URL of a page. */
 export const link = (...parts: (string | number)[]) =>
   `#/${parts.map(encodeURIComponent).join("/")}`;
+
+/** Omits empty values. */
+export function queryString(values: Record<string, string | undefined>): string {
+  const entries = Object.entries(values).flatMap(([key, value]) => (value ? [[key, value]] : []));
+  return entries.length ? `?${new URLSearchParams(entries)}` : "";
+}

@@ -41,9 +41,11 @@ pub(crate) fn build_web() -> Result<()> {
 
 /// Builds a copy, and compares the result with the files in git.
 pub(crate) fn check_web() -> Result<()> {
-    let copy = target_dir().join("web");
-    run(command_line("rm -rf").arg(&copy))?;
-    run(command_line("cp -r").arg(WEB_DIR).arg(&copy))?;
+    let root = target_dir().join("web");
+    run(command_line("rm -rf").arg(&root))?;
+    std::fs::create_dir_all(&root)?;
+    run(command_line("cp -r --parents transport/api/openapi.json").arg(WEB_DIR).arg(&root))?;
+    let copy = root.join(WEB_DIR);
     run_npm(&copy, &["ci", "run build"])?;
     run(command_line("diff -rq").arg(Path::new(WEB_DIR).join("dist")).arg(copy.join("dist")))
         .context("the web interface does not match its source; run `cargo xtask web`")

@@ -1,6 +1,46 @@
-// @ts-expect-error The package has no types.
 import RFB from "@novnc/novnc";
-import type { Attach } from "../pages/console";
+import type { Attach } from "../pages/console/connection";
+
+const KEYSYMS: Record<string, number> = {
+  Ctrl: 0xffe3,
+  Alt: 0xffe9,
+  Shift: 0xffe1,
+  Windows: 0xffeb,
+  Del: 0xffff,
+  Esc: 0xff1b,
+  Tab: 0xff09,
+  Left: 0xff51,
+  Up: 0xff52,
+  Right: 0xff53,
+  Down: 0xff54,
+  F1: 0xffbe,
+  F2: 0xffbf,
+  F7: 0xffc4,
+  F12: 0xffc9,
+  C: 0x63,
+};
+const CONTROL_CHARACTERS: Record<string, number> = { "\b": 0xff08, "\t": 0xff09, "\n": 0xff0d };
+const SPECIAL_KEYS = [
+  "Ctrl+Alt+Del",
+  "Ctrl+Alt+F1",
+  "Ctrl+Alt+F2",
+  "Ctrl+Alt+F7",
+  "Ctrl+C",
+  "Alt+Tab",
+  "Windows",
+  "Esc",
+  "Tab",
+  "F12",
+  "Up",
+  "Down",
+  "Left",
+  "Right",
+];
+
+/** QEMU maps a symbol to its key, but does not press Shift for it. */
+const SHIFTED = /[A-Z~!@#$%^&*()_+{}|:"<>?]/;
+/** The guest's keyboard buffer is small, and drops keys that come faster. */
+const KEY_INTERVAL_MS = 25;
 
 export const attach: Attach = (container, socket, { password, fail }) => {
   const viewer = new RFB(container, socket, { credentials: password ? { password } : {} });
@@ -13,5 +53,32 @@ export const attach: Attach = (container, socket, { password, fail }) => {
   );
   const canvas = container.querySelector("canvas")!;
   Object.assign(canvas, { tabIndex: 0, role: "application", ariaLabel: "Screen of the guest" });
-  return { detach: () => viewer.disconnect(), interrupt: () => viewer.sendCtrlAltDel() };
+
+  let typing = Promise.resolve();
+  function press(chord: number[]) {
+    typing = typing.then(() => {
+      for (const keysym of chord) viewer.sendKey(keysym, null, true);
+      for (const keysym of chord.toReversed()) viewer.sendKey(keysym, null, false);
+      return new Promise((resolve) => setTimeout(resolve, KEY_INTERVAL_MS));
+    });
+  }
+
+  return {
+    specialKeys: Object.fromEntries(
+      SPECIAL_KEYS.map((label) => [
+        label,
+        () => press(label.split("+").map((key) => KEYSYMS[key])),
+      ]),
+    ),
+    type: (text) => [...text].map(chordOf).forEach(press),
+    focus: () => viewer.focus(),
+    detach: () => viewer.disconnect(),
+  };
 };
+
+function chordOf(character: string): number[] {
+  const point = character.codePointAt(0)!;
+  // X11 uses Latin-1 as it is, and the rest of Unicode with an offset.
+  const keysym = CONTROL_CHARACTERS[character] ?? (point < 0x100 ? point : 0x1000000 + point);
+  return SHIFTED.test(character) ? [KEYSYMS.Shift, keysym] : [keysym];
+}

@@ -1,98 +1,83 @@
-import { useState } from "preact/hooks";
-import { useAction } from "../action";
-import type { Cluster } from "../api";
-import { count, link, mib } from "../format";
-import { useLive } from "../live";
-import { Await, Command, Facts, Table, Title, usePermission } from "../components";
-import { Nodes } from "./nodes";
+import { useState } from "react";
+import { action } from "../actions/action";
+import { AdminButton } from "../actions/host";
+import { reloadAll, useApi } from "../api/queries";
+import type { Move } from "../api/types";
+import { Facts, Section, Title } from "../components/layout";
+import { Await } from "../components/loading";
+import { type Column, Table } from "../components/table";
+import { commas, count, link, mib } from "../format";
+import { NodeTable } from "./nodes/table";
 
-type Move = { instance: string; from: string[]; to: string[]; score: number; ops: object[] };
-type Proposal = Record<"initial_score" | "score" | "copied_mib" | "migrated_mib", number> & {
-  moves: Move[];
-};
+const COLUMNS: Column<Move>[] = [
+  {
+    title: "Instance",
+    cell: (move) => <a href={link("instances", move.instance)}>{move.instance}</a>,
+  },
+  { title: "From", cell: (move) => commas(move.from) },
+  { title: "To", cell: (move) => commas(move.to) },
+  { title: "Score after it", phone: "beside-name", cell: (move) => move.score.toFixed(3) },
+];
 
-/** The moves run sequentially in one job, whereas `hbal` runs many in parallel. */
-const MOVES_AT_ONCE = 10;
-
-const COLUMNS = {
-  Instance: (move: Move) => <a href={link("instances", move.instance)}>{move.instance}</a>,
-  From: (move: Move) => move.from.join(", "),
-  To: (move: Move) => move.to.join(", "),
-  "Score after it": (move: Move) => move.score.toFixed(3),
-};
-
-function Moves({ group }: { group: string }) {
-  const proposal = useLive<Proposal>(`groups/${encodeURIComponent(group)}/balance`, null);
-  const mayWrite = usePermission("cluster", "write");
-  const { button, dialog } = useAction();
-  const executeButton = (proposed: Move[]) => {
-    const moves = proposed.slice(0, MOVES_AT_ONCE);
-    const verb = `Carry out ${moves.length < proposed.length ? "the first " : ""}${count(moves.length, "move")}`;
-    const body = () => ({ ops: moves.flatMap((move) => move.ops) });
-    return button({ verb, title: `Balance the group ${group}`, path: "jobs", body }, true);
-  };
-  return (
-    <Await loaded={proposal}>
-      {({ initial_score, score, copied_mib, migrated_mib, moves }) => (
-        <>
-          <Facts
-            facts={{
-              "Score now": initial_score.toFixed(3),
-              "Score after the moves": score.toFixed(3),
-              "Memory to migrate": mib(migrated_mib),
-              "Disks to copy": mib(copied_mib),
-            }}
-          />
-          <div class="title">
-            <h2>Proposed moves</h2>
-            {mayWrite && moves.length > 0 && executeButton(moves)}
-          </div>
-          {dialog}
-          {moves.length ? (
-            <>
-              <Table
-                name="Moves"
-                rows={moves}
-                id={(move) => moves.indexOf(move)}
-                columns={COLUMNS}
-              />
-              <p>
-                At the command line: <Command text={`gantry placement hbal -L -G ${group} -X`} />
-              </p>
-            </>
-          ) : (
-            <p class="card" role="status">
-              No move would improve the balance.
-            </p>
-          )}
-        </>
-      )}
-    </Await>
-  );
-}
-
-export function Balance() {
-  const cluster = useLive<Cluster>("cluster", ["group"]);
-  const [selected, select] = useState<string>();
-  const [round, setRound] = useState(0);
-  const group = selected ?? cluster.value?.groups[0];
+export function Balance({ initialGroup }: { initialGroup?: string }) {
+  const groups = useApi("list_groups", {});
+  const [selected, select] = useState(initialGroup);
+  const group = selected || groups.data?.items[0].name;
   return (
     <>
       <Title text="Balance">
-        <label class="check">
+        <label className="check">
           Node group
-          <select onChange={(event) => select(event.currentTarget.value)}>
-            {cluster.value?.groups.map((name) => (
-              <option>{name}</option>
+          <select value={group} onChange={({ target }) => select(target.value)}>
+            {groups.data?.items.map(({ name }) => (
+              <option key={name}>{name}</option>
             ))}
           </select>
         </label>
-        <button onClick={() => setRound(round + 1)}>Compute again</button>
+        <button onClick={reloadAll}>Compute again</button>
       </Title>
-      <p class="quiet">The score measures how unevenly the nodes are used. Lower is better.</p>
-      <Await loaded={cluster}>{() => <Moves key={`${round} ${group}`} group={group!} />}</Await>
-      <h2>Nodes</h2>
-      <Nodes group={group} />
+      <p className="quiet">The score measures how unevenly the nodes are used. Lower is better.</p>
+      <Await loaded={groups}>{() => <Proposal group={group!} />}</Await>
+      <Section title="Nodes">
+        <NodeTable group={group} />
+      </Section>
     </>
   );
 }
+
+const Proposal = ({ group }: { group: string }) => (
+  <Await loaded={useApi("propose_balance", { path: { group_name: group } })}>
+    {({ initial_score, score, copied_mib, migrated_mib, moves }) => (
+      <>
+        <Facts
+          facts={{
+            "Score now": initial_score.toFixed(3),
+            "Score after the moves": score.toFixed(3),
+            "Memory to migrate": mib(migrated_mib),
+            "Disks to copy": mib(copied_mib),
+          }}
+        />
+        <Section
+          title="Proposed moves"
+          controls={moves.length > 0 && <AdminButton action={carryOut(group, moves)} isMain />}
+        >
+          <Table
+            name="Moves"
+            rows={moves}
+            columns={COLUMNS}
+            empty="No move would improve the balance."
+          />
+        </Section>
+      </>
+    )}
+  </Await>
+);
+
+const carryOut = (group: string, moves: Move[]) =>
+  action("start_balancing", {
+    verb: `Carry out ${count(moves.length, "move")}`,
+    title: `Balance the group ${group}`,
+    values: { moves },
+    warning: "A workflow carries out the moves one after the other. You can pause or abort it.",
+    destination: (_, workflow) => link("workflows", workflow.id),
+  });

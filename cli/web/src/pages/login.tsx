@@ -1,48 +1,37 @@
-import { useState } from "preact/hooks";
-import { type Session, post } from "../api";
-import { Problem } from "../components";
+import { type SyntheticEvent, useState } from "react";
+import { call, messageOf } from "../api/client";
+import type { Session } from "../api/types";
+import { Problem } from "../components/loading";
 
-/** Returns why a login at the provider failed. The URL has only a code, never the text. */
-function failure(): string | undefined {
-  const code = new URLSearchParams(location.search).get("failed");
-  if (!code) return undefined;
-  return code === "forbidden"
-    ? "The provider knows you, but you have no rights here. Ask an administrator to add you."
-    : "The login at the provider has failed. The gateway's log has the reason.";
-}
+export function Login(props: { hasOidc: boolean; onLogin: (session: Session) => void }) {
+  const [error, setError] = useState(providerFailure);
 
-export function Login({
-  hasOidc,
-  onLogin,
-}: {
-  hasOidc: boolean;
-  onLogin: (session: Session) => void;
-}) {
-  const [error, setError] = useState(failure);
-  const submit = (event: Event) => {
+  function submit(event: SyntheticEvent<HTMLFormElement>) {
     event.preventDefault();
     setError(undefined);
-    const body = Object.fromEntries(new FormData(event.target as HTMLFormElement));
-    post<Session>("session", body).then(onLogin, (error) => setError(error.message));
-  };
+    const form = new FormData(event.currentTarget);
+    const body = { user: `${form.get("user")}`, password: `${form.get("password")}` };
+    call("log_in", { body }).then(props.onLogin, (error) => setError(messageOf(error)));
+  }
+
   return (
-    <main class="login">
-      <form class="card" onSubmit={submit}>
+    <main className="login">
+      <form className="card" onSubmit={submit}>
         <h1>
           <img src="icon.svg" alt="" /> Log in to Gantry
         </h1>
-        <label>
-          User{" "}
-          <input name="user" autocomplete="username" autocapitalize="none" required ref={focus} />
+        <label className="field">
+          User
+          <input name="user" autoComplete="username" autoCapitalize="none" required autoFocus />
         </label>
-        <label>
-          Password{" "}
-          <input name="password" type="password" autocomplete="current-password" required />
+        <label className="field">
+          Password
+          <input name="password" type="password" autoComplete="current-password" required />
         </label>
         <Problem text={error} />
-        <button class="main">Log in</button>
-        {hasOidc && (
-          <a class="button" href="/3/oidc/start">
+        <button className="main">Log in</button>
+        {props.hasOidc && (
+          <a className="button" href="/3/oidc/start">
             Log in with single sign-on
           </a>
         )}
@@ -51,4 +40,11 @@ export function Login({
   );
 }
 
-const focus = (input: HTMLInputElement | null) => input?.focus();
+/** The URL has only a code, so that a link cannot put its own text on the page. */
+function providerFailure(): string | undefined {
+  const code = new URLSearchParams(location.search).get("failed");
+  if (!code) return undefined;
+  return code === "forbidden"
+    ? "The provider knows you, but you have no rights here. Ask an administrator to add you."
+    : "The login at the provider has failed. The gateway's log has the reason.";
+}

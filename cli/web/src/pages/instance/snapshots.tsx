@@ -1,0 +1,63 @@
+import { action } from "../../actions/action";
+import { ActionButton } from "../../actions/host";
+import type { Instance, Snapshot } from "../../api/types";
+import { Section } from "../../components/layout";
+import { Badge } from "../../components/status";
+import { type Column, Table } from "../../components/table";
+import { dateTime } from "../../format";
+import { allows } from "../../session";
+import { CONSISTENCY } from "../backups/columns";
+import { takeSnapshot } from "../instances/lifecycle";
+import { isRunning } from "../instances/power";
+
+const COLUMNS: Column<Snapshot>[] = [
+  { title: "Name", value: (row) => row.name },
+  {
+    title: "State",
+    phone: "beside-name",
+    cell: ({ state }) => <Badge tone={state === "ready" ? "good" : "warn"}>{state}</Badge>,
+  },
+  {
+    title: "Taken",
+    value: (row) => row.created,
+    cell: (row) => dateTime(row.created) + (row.is_scheduled ? ", by the schedule" : ""),
+  },
+  { title: "Guest", cell: (row) => row.consistency && CONSISTENCY[row.consistency] },
+];
+
+export function Snapshots({ instance }: { instance: Instance }) {
+  const { name, snapshots } = instance;
+  const mayManage = allows(instance.right, "manage");
+  const controls = (snapshot: Snapshot) =>
+    mayManage && (
+      <>
+        {snapshot.state !== "incomplete" && <ActionButton action={revert(name, snapshot.name)} />}
+        <ActionButton action={remove(name, snapshot.name)} />
+      </>
+    );
+  return (
+    <Section title="Snapshots" controls={mayManage && <ActionButton action={takeSnapshot(name)} />}>
+      <Table name="Snapshots" rows={snapshots.toReversed()} columns={COLUMNS} controls={controls} />
+      {mayManage && snapshots.length > 0 && isRunning(instance) && (
+        <p className="quiet">Stop the instance before you revert it.</p>
+      )}
+    </Section>
+  );
+}
+
+const revert = (instance_name: string, snapshot_name: string) =>
+  action("revert_snapshot", {
+    verb: "Revert",
+    title: `Revert ${instance_name} to ${snapshot_name}`,
+    path: { instance_name, snapshot_name },
+    warning: "Everything that was written after the snapshot is lost.",
+    confirmation: instance_name,
+  });
+
+const remove = (instance_name: string, snapshot_name: string) =>
+  action("delete_snapshot", {
+    verb: "Delete",
+    title: `Delete the snapshot ${snapshot_name} of ${instance_name}`,
+    path: { instance_name, snapshot_name },
+    warning: "You can no longer revert to it. The disks keep their current content.",
+  });

@@ -1,0 +1,105 @@
+import { action } from "../../actions/action";
+import type { Node } from "../../api/types";
+import { link } from "../../format";
+import { useNames } from "../../forms/options";
+
+export const evacuate = (node_name: string) =>
+  action("evacuate_node", {
+    verb: "Take out of service",
+    title: `Take ${node_name} out of service`,
+    path: { node_name },
+    Form: ({ Field }) => (
+      <>
+        <p className="wide">
+          The node gets no new instances, and its instances move to other nodes.
+        </p>
+        <Field.Check
+          name="move_replicas"
+          label="Also move the secondary replicas of disks"
+          hint="Choose this if the node will be away for long."
+        />
+      </>
+    ),
+  });
+
+export const recover = (node_name: string) =>
+  action("recover_node", {
+    verb: "Recover",
+    title: `Recover from the failure of ${node_name}`,
+    path: { node_name },
+    Form: ({ Field }) => (
+      <>
+        <p className="wide">
+          Gantry marks the node offline and starts its instances on other nodes.
+        </p>
+        <p className="notice wide">
+          If the machine is still running, its guests run twice and destroy their disks.
+        </p>
+        <Field.Check
+          name="is_powered_off"
+          label="I have made sure that the machine is powered off"
+          required
+        />
+      </>
+    ),
+  });
+
+export const returnToService = ({ name, role }: Node) =>
+  action("update_node", {
+    verb: "Return to service",
+    title: `Return ${name} to service`,
+    path: { node_name: name },
+    values: role === "offline" ? { offline: false } : { drained: false },
+  });
+
+export const drain = (node_name: string) =>
+  action("update_node", {
+    verb: "Drain",
+    title: `Place no new instances on ${node_name}`,
+    path: { node_name },
+    values: { drained: true },
+  });
+
+export const markOffline = (node_name: string) =>
+  action("update_node", {
+    verb: "Mark offline",
+    title: `Mark ${node_name} offline`,
+    path: { node_name },
+    values: { offline: true },
+    warning: "You state that the machine runs no guests, so they may start on other nodes.",
+  });
+
+export const makeMaster = (node_name: string) =>
+  action("make_master", {
+    verb: "Make it the master",
+    title: `Make ${node_name} the master`,
+    path: { node_name },
+    warning: "The cluster takes no requests for a moment. Guests keep running.",
+  });
+
+export const removeNode = (node_name: string) =>
+  action("delete_node", {
+    verb: "Remove",
+    title: `Remove ${node_name} from the cluster`,
+    path: { node_name },
+    confirmation: node_name,
+    destination: () => link("nodes"),
+  });
+
+export const rollingReboot = (nodes: string[]) =>
+  action("start_rolling_reboot", {
+    verb: nodes.length ? "Reboot" : "Reboot nodes",
+    title: "Reboot nodes in turn",
+    values: { nodes },
+    Form: ({ Field }) => (
+      <>
+        <Field.Checks name="nodes" label="Nodes" options={useNames("list_nodes")} />
+        <Field.Check
+          name="stop_local_instances"
+          label="Stop instances with local disks, instead of copying them"
+        />
+      </>
+    ),
+    warning: "Gantry empties each node, reboots it, and brings its instances back.",
+    destination: (_, workflow) => link("workflows", workflow.id),
+  });

@@ -1,0 +1,33 @@
+import { Await, useModule } from "./components/loading";
+import { Instances } from "./pages/instances/list";
+import { Overview } from "./pages/overview";
+
+export type Route = { parts: string[]; params: URLSearchParams };
+
+export function currentRoute(home: string): Route {
+  const [path, query] = location.hash.slice(2).split("?");
+  return { parts: splitPath(path || home), params: new URLSearchParams(query) };
+}
+
+/** Only the pages that follow a login are part of the first download. */
+export function Page(route: Route) {
+  const [section, name] = route.parts;
+  if (section === "overview") return <Overview />;
+  if (section === "instances" && !name) return <Instances params={route.params} />;
+  return <LazyPage {...route} />;
+}
+
+function LazyPage(route: Route) {
+  const pages = useModule("pages", () => import("./lazy/pages"));
+  return <Await loaded={pages}>{({ OtherPage }) => <OtherPage {...route} />}</Await>;
+}
+
+/** Rejects segments such as `..`, which would direct a request to another resource. */
+function splitPath(path: string): string[] {
+  try {
+    const parts = path.split("/").map(decodeURIComponent);
+    return parts.some((part) => /^\.+$/.test(part)) ? ["none"] : parts;
+  } catch {
+    return ["none"];
+  }
+}
