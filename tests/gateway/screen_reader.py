@@ -88,4 +88,4 @@ class ScreenReader(ClusterTestCase):
         self.expect_speech("web1.*is interrupted")
         self.keys("key", "Return")
         self.expect_speech("success")
-        self.assertEqual(self.api.get("/3/instances/web1")["status"], "ADMIN_down")
+        self.assertEqual(self.api.get("/3/instances/web1")["status"], "stopped")

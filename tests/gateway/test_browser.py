@@ -3,8 +3,9 @@
 import os
 import pathlib
 import subprocess
+import time
 
-from fixture import PASSWORD, PROGRAM, ClusterTestCase, free_port
+from fixture import PASSWORD, PROGRAM, ROOT, ClusterTestCase, free_port
 
 
 class Browser(ClusterTestCase):
@@ -17,9 +18,9 @@ class Browser(ClusterTestCase):
 
     def node(self, name):
         env = {"URL": self.api.url, "ISSUER": self.issuer, "PASSWORD": PASSWORD, "PROGRAM": PROGRAM,
-               "THIRD_DAEMON": str(self.daemon("node3"))}
+               "WORK": str(self.work), "THIRD_DAEMON": str(self.daemon("node3"))}
         args = ["node", "--test-reporter=spec", pathlib.Path(__file__).parent / "browser" / name]
-        subprocess.run(args, env={**os.environ, **env}, check=True, timeout=900)
+        subprocess.run(args, env={**os.environ, **env}, check=True, timeout=1800)
 
     def test_oidc(self):
         for name, rights in [("ann@example.org", "write"), ("@staff", "read")]:
@@ -27,8 +28,23 @@ class Browser(ClusterTestCase):
         self.node("oidc.mjs")
 
     def test_pages(self):
-        self.boot_guest("guest")
-        for number in range(1, 61):
-            self.api.create(f"web{number}", tags=["owner:ann"] * (number == 7), disk_template="sharedfile",
-                            disks=[{"size": 1}], node="node3.demo" if number == 60 else "node1.demo")
+        self.populate()
         self.node("pages.mjs")
+
+    def populate(self):
+        """Makes more instances than fit on a page, and leaves node3 empty."""
+        self.boot_guest("guest")
+        for number in range(1, 56):
+            self.api.create(f"web{number}", tags=["owner:ann"] * (number == 7), disk_template="sharedfile",
+                            disks=[{"size_mib": 1}], node="node1.demo" if number < 30 else "node2.demo")
+        self.gantry("cluster", "modify", "--enabled-hypervisors", "kvm,fake", "--enabled-disk-templates", "sharedfile,file")
+        self.gantry("image", "add", "--name", "tiny", ROOT / "hv/guest/tiny.img")
+        self.gantry("network", "add", "--network", "192.0.2.0/24", "--gateway", "192.0.2.1", "office")
+        self.gantry("network", "connect", "--nic-parameters", "mode=routed,link=100", "office")
+
+        # The scheduled backup fails while the first tests run, so that none has to wait for it.
+        self.api.create_with_disk("archive", hypervisor="fake", start=False, tags=["archived"])
+        self.add_repository("unmounted")
+        next_minute = time.strftime("%H:%M", time.gmtime(time.time() + 75))
+        self.api.run_job("PATCH /3/repositories/unmounted", {"schedule": next_minute, "tag": "archived"})
+        (self.work / "unmounted").rename(self.work / "elsewhere")

@@ -23,7 +23,9 @@ for (let pass = 0; pass < 9; pass++) {
   times.opening.push(await page.evaluate(() => loaded));
   const search = async (value) => {
     const [input, begun] = [document.querySelector("[type=search]"), performance.now()];
-    Object.assign(input, { value }).dispatchEvent(new Event("input"));
+    // React ignores an event after a plain assignment to `value`.
+    input.setRangeText(value);
+    input.dispatchEvent(new Event("input", { bubbles: true }));
     return (await painted(value)) - begun;
   };
   times.searching.push(await page.evaluate(search, `instance1999${pass}`));
