@@ -1,6 +1,7 @@
 """The test fixture: a cluster of three daemons with a gateway, shared by the tests of one class."""
 
 import base64
+import contextlib
 import http.client
 import json
 import os
@@ -13,10 +14,13 @@ import subprocess
 import tempfile
 import time
 import unittest
+from collections.abc import Iterator
 
 PROGRAM = os.environ["GANTRY_TEST_PROGRAM"]
 CLIENTS = pathlib.Path(os.environ.get("GANTRY_TEST_CLIENTS", ""))
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+DOCUMENT = ROOT / "transport/api/openapi.json"
+MIB = 1 << 20
 PASSWORD = "correct-horse"
 USERS = {"admin": "write", "operator": "operate", "reader": "read", "lister": "list", "tenant": "operate:tag=owner:ann"}
 SMALL = {"minmem": 32, "maxmem": 32}
@@ -42,6 +46,11 @@ def run(*args, codes=(0,), **options):
 def free_port():
     with socket.create_server(("127.0.0.1", 0)) as probe:
         return probe.getsockname()[1]
+
+
+def disk_content(word):
+    """A boot sector, from which `read_disk` gets the word back."""
+    return word.encode().ljust(510, b"\0") + b"\x55\xaa"
 
 
 class Response:
@@ -74,17 +83,25 @@ class Gateway:
         self.process.terminate()
         assert self.process.wait(30) == 0 and "panicked" not in self.log.read_text(), self.log.read_text()
 
-    def open(self, request, body=None, user="admin", password=PASSWORD, headers=None):
-        """Sends a request, given as "METHOD PATH", and returns the open response."""
+    def open(self, request, body=None, user="admin", password=PASSWORD, headers=None, token=None):
+        """Sends a request, given as "METHOD PATH", and returns the open response. An iterator is sent in chunks."""
         if self.is_tls:
             tls_context = ssl._create_unverified_context()
             connection = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=60, context=tls_context)
         else:
             connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
         default_headers = {"Content-Type": "application/json"}
-        if user:
+        if token:
+            default_headers["Authorization"] = f"Bearer {token}"
+        elif user:
             default_headers["Authorization"] = "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
-        connection.request(*request.split(" "), None if body is None else json.dumps(body), {**default_headers, **(headers or {})})
+        if not isinstance(body, None | bytes | Iterator):
+            body = json.dumps(body)
+        try:
+            connection.request(*request.split(" "), body, {**default_headers, **(headers or {})})
+        except Exception:
+            connection.close()
+            raise
         return connection.getresponse()
 
     def call(self, *request, **options):
@@ -96,20 +113,65 @@ class Gateway:
         assert answer.status == 200, (path, answer.status, answer.text)
         return answer.json
 
+    def items(self, path, **options):
+        return self.get(path, **options)["items"]
+
+    def column(self, path, field="name", **options):
+        return [item[field] for item in self.items(path, **options)]
+
+    def change(self, *request, **options):
+        """Makes a change that is not a job."""
+        answer = self.call(*request, **options)
+        assert answer.status in [200, 204], (request, answer.status, answer.text)
+        return answer.json if answer.text else None
+
     def wait_for_job(self, job):
         return wait_until(f"job {job} ends", lambda: (state := self.get(f"/3/jobs/{job}"))["ended"] and state)
 
     def run_job(self, *request, **options):
         answer = self.call(*request, **options)
-        assert answer.status == 202, (request, answer.status, answer.text)
+        assert answer.status == 202, (request[0], answer.status, answer.text)
         job = self.wait_for_job(answer.json["job"])
-        assert job["status"] == "success", job
+        assert job["status"] == "success", (job["title"], [op["error"] for op in job["ops"]])
         return job
 
     def create(self, name, node="node2.demo", **extra):
-        body = {"instance_name": name, "mode": "create", "pnode": node, "os_type": "noop", "beparams": SMALL,
-                "disk_template": "diskless", "disks": [], "nics": [], **extra}
+        """Creates a small running instance. `extra` has further fields of `NewInstance`."""
+        body = {"name": name, "node": node, "os": "noop", "memory_mib": 32, "disk_template": "diskless", **extra}
         return self.run_job("POST /3/instances", body)
+
+    def create_with_disk(self, name, node="node2.demo", **extra):
+        return self.create(name, node, **{"disk_template": "sharedfile", "disks": [{"size_mib": 4}], **extra})
+
+    def add_image(self, name):
+        self.run_job(f"PUT /3/images/{name}", disk_content(name), headers={"Content-Type": "application/octet-stream"})
+
+    def add_network(self, name, subnet):
+        """Use it only for fake guests, which leave this machine's network alone."""
+        self.run_job("POST /3/networks", {"name": name, "subnet": subnet})
+        self.run_job(f"PUT /3/networks/{name}/groups/default", {"mode": "routed", "link": "100"})
+
+    def add_account(self, name, right=None, **roles):
+        """Adds a user to the cluster. `roles` has the user's role in each project."""
+        self.change("POST /3/users", {"name": name, "password": PASSWORD, "right": right})
+        for project, role in roles.items():
+            self.change(f"PUT /3/projects/{project}/members/{name}", {"role": role})
+
+    def add_project(self, name, **settings):
+        self.change("POST /3/projects", {"name": name, "settings": settings})
+
+    def add_token(self, user, right, **extra):
+        return self.change("POST /3/tokens", {"description": "test", "user": user, "right": right, **extra})["secret"]
+
+    @contextlib.contextmanager
+    def paused_jobs(self):
+        """Holds back all new jobs, and releases them together."""
+        rule = {"priority": 0, "action": "PAUSE", "reason": [], "predicates": [["jobid", [">", "id", "watermark"]]]}
+        uuid = self.change("POST /2/filters", rule)
+        try:
+            yield
+        finally:
+            self.change(f"DELETE /2/filters/{uuid}")
 
 
 def events(response):
@@ -154,7 +216,7 @@ class ClusterTestCase(unittest.TestCase):
     @classmethod
     def await_nodes(cls):
         nodes = lambda: cls.api.call("GET /3/nodes").json.get("items", [{}])
-        wait_until("all nodes report", lambda: all(node.get("mtotal") for node in nodes()))
+        wait_until("all nodes report", lambda: all(node.get("memory_mib") for node in nodes()))
 
     @classmethod
     def gantry(cls, *args, **options):
@@ -174,10 +236,39 @@ class ClusterTestCase(unittest.TestCase):
     def daemon(cls, node):
         return int(run("pgrep", "-xf", f"{PROGRAM} daemon --state-dir {cls.nodes / node}"))
 
+    @classmethod
+    def add_repository(cls, name):
+        (cls.work / name).mkdir()
+        cls.api.run_job("POST /3/repositories", {"name": name, "location": str(cls.work / name), "key": bytes(range(32)).hex()})
+
+    def disk_file(self, instance, index=0):
+        uuid = self.api.column(f"/3/instances/{instance}/disks", "uuid")[index]
+        [path] = self.nodes.glob(f"*/{instance}/{uuid}*")
+        return path
+
+    def read_disk(self, instance):
+        return self.disk_file(instance).read_bytes()[:510].rstrip(b"\0").decode()
+
+    def write_disk(self, instance, word):
+        with self.disk_file(instance).open("r+b") as disk:
+            disk.write(disk_content(word))
+
+    def assert_fields(self, actual, **expected):
+        self.assertEqual({name: actual[name] for name in expected}, expected, actual)
+
+    def assert_refused(self, request, body, status, pointer=None, **options):
+        """Checks the problem in the answer, and that no job was submitted."""
+        jobs = lambda: {job["id"] for job in self.api.items("/3/jobs?limit=5") if (job["user"] or "").endswith("@api")}
+        before = jobs()
+        answer = self.api.call(request, body, **options)
+        self.assertEqual(answer.headers["Content-Type"], "application/problem+json", (answer.status, answer.text))
+        self.assertEqual((answer.status, answer.json["pointer"]), (status, pointer), answer.text)
+        self.assertLessEqual(jobs(), before)
+
     def freeze(self, node):
         """Suspends the node's daemon until the test ends."""
         pid = self.daemon(node)
         os.kill(pid, signal.SIGSTOP)
         self.addCleanup(self.await_nodes)
         self.addCleanup(os.kill, pid, signal.SIGCONT)
-        wait_until("the master misses it", lambda: self.api.get(f"/3/nodes/{node}.demo")["mtotal"] is None)
+        wait_until("the master misses it", lambda: self.api.get(f"/3/nodes/{node}.demo")["memory_mib"] is None)

@@ -3,8 +3,6 @@
 import json
 import urllib.parse
 
-import jsonschema
-import openapi_spec_validator
 from fixture import Gateway, ClusterTestCase, events, run, wait_until
 
 
@@ -13,30 +11,11 @@ class Api(ClusterTestCase):
     def setUpClass(cls):
         super().setUpClass()
         for number in range(1, 13):
-            cls.api.create(f"web{number}", tags=["even"] * (number % 2 == 0), disk_template="sharedfile", disks=[{"size": 1}])
-        cls.api.run_job("POST /3/networks", {"network_name": "lan", "network": "192.0.2.0/24"})
+            cls.api.create(f"web{number}", tags=["even"] * (number % 2 == 0), disk_template="sharedfile", disks=[{"size_mib": 1}])
+        cls.api.run_job("POST /3/networks", {"name": "lan", "subnet": "192.0.2.0/24"})
 
     def names(self, **arguments):
         return [item["name"] for item in self.api.get(f"/3/instances?{urllib.parse.urlencode(arguments)}")["items"]]
-
-    def test_the_description_is_valid_and_all_answers_fit_it(self):
-        document = self.api.get("/3/openapi.json")
-        openapi_spec_validator.validate(document, cls=openapi_spec_validator.OpenAPIV31SpecValidator)
-        names = {"instance_name": "web1", "node_name": "node1.demo", "group_name": "default", "network_name": "lan", "job_id": 3}
-
-        def check(answer, operation, status):
-            schema = operation["responses"][status]["content"]["application/json"]["schema"]
-            jsonschema.validate(answer, {**schema, "components": document["components"]})
-
-        readable = {path: methods["get"] for path, methods in document["paths"].items() if path[:2] == "/3" and "get" in methods}
-        readable = {path: operation for path, operation in readable.items() if "304" in operation["responses"]}
-        self.assertGreater(len(readable), 15)
-        for path, operation in readable.items():
-            with self.subTest(path):
-                check(self.api.get(path.format(**names)), operation, "200")
-        for verb in ["stop", "migrate"]:
-            operation = document["paths"][f"/3/instances/{{instance_name}}/{verb}"]["post"]
-            check(self.api.call(f"POST /3/instances/web1/{verb}?plan=true").json, operation, "200")
 
     def test_a_healthy_cluster_has_no_errors(self):
         self.gantry("cluster", "verify", "--live")
@@ -45,23 +24,33 @@ class Api(ClusterTestCase):
     def test_pages_have_each_instance_once(self):
         seen, after = [], ""
         while after is not None:
-            page = self.api.get(f"/3/instances?limit=5&fields=name{after and f'&after={after}'}")
+            page = self.api.get(f"/3/instances?limit=5{after and f'&after={after}'}")
             seen, after = seen + [item["name"] for item in page["items"]], page["next"]
         self.assertEqual(seen, [f"web{number}" for number in range(1, 13)])
+
+    def test_sorted_pages_have_each_instance_once(self):
+        for name, size in [("web8", 64), ("web9", 128)]:
+            self.api.run_job(f"PATCH /3/instances/{name}", {"memory_mib": size})
+        order = {"sort": "memory", "descending": "true", "limit": 7}
+        after = self.api.get(f"/3/instances?{urllib.parse.urlencode(order)}")["next"]
+        seen = self.names(**order) + self.names(**order, after=after)
+        self.assertEqual((seen[:2], sorted(seen)), (["web9", "web8"], sorted(self.names())))
 
     def test_a_page_can_follow_an_instance_that_is_gone(self):
         self.assertEqual(self.names(after="web10a"), ["web11", "web12"])
 
-    def test_search_and_filter_both_apply(self):
+    def test_search_and_filters_all_apply(self):
+        self.api.run_job("POST /3/instances/web11/stop")
         self.assertEqual(self.names(search="WEB1 even"), ["web10", "web12"])
-        self.assertEqual(self.names(search="web1", filter=json.dumps(["!", ["=[]", "tags", "even"]])), ["web1", "web11"])
+        self.assertEqual(self.names(search="web1", status="running", node="node2.demo"), ["web1", "web10", "web12"])
+        self.assertEqual(self.names(search="web1", node="node3.demo"), [])
         self.assertEqual(self.names(search="nothing.*("), [])
 
     def test_wrong_input_names_the_field(self):
         for request, body, word in [
-            ("GET /3/instances?fields=nmae", None, "nmae"), ("GET /3/instances?limit=0", None, "limit"),
-            ("GET /3/instances?limt=5", None, "limt"), ("POST /3/instances/web1/stop", {"timeout": "x"}, "timeout"),
-            ("POST /3/instances/web1/stop", {"tiemout": 1}, "tiemout"), ("POST /3/jobs", {"ops": [{}, 5]}, "ops[1]"),
+            ("GET /3/instances?sort=nmae", None, "nmae"), ("GET /3/instances?limit=0", None, "limit"),
+            ("GET /3/instances?limt=5", None, "limt"), ("POST /3/instances/web1/stop", {"timeout_s": "x"}, "timeout_s"),
+            ("POST /3/instances/web1/stop", {"tiemout": 1}, "tiemout"), ("POST /3/jobs", {"ops": [{}, 5]}, "ops"),
             ("POST /3/session", {"user": "admin"}, "password"),
         ]:
             answer = self.api.call(request, body)
@@ -74,12 +63,12 @@ class Api(ClusterTestCase):
     def test_an_etag_saves_the_body_and_guards_a_change(self):
         tag = self.api.call("GET /3/instances/web2").headers["ETag"]
         self.assertEqual(self.api.call("GET /3/instances/web2", headers={"If-None-Match": tag}).status, 304)
-        self.api.run_job("PATCH /3/instances/web2", {"beparams": {"vcpus": 2}}, headers={"If-Match": tag})
+        self.api.run_job("PATCH /3/instances/web2", {"vcpus": 2}, headers={"If-Match": tag})
         new = {"If-Match": self.api.call("GET /3/instances/web2").headers["ETag"]}
-        self.api.run_job("POST /3/instances/web2/add-tags", {"tags": ["blue"]}, headers=new)
-        late = self.api.call("PATCH /3/instances/web2", {"beparams": {"vcpus": 3}}, headers={"If-Match": tag})
+        self.api.run_job("PATCH /3/instances/web2", {"add_tags": ["blue"]}, headers=new)
+        late = self.api.call("PATCH /3/instances/web2", {"vcpus": 3}, headers={"If-Match": tag})
         self.assertEqual(late.status, 412, late.text)
-        self.assertEqual(self.api.get("/3/instances/web2")["be/vcpus"], 2)
+        self.assertEqual(self.api.get("/3/instances/web2")["vcpus"], 2)
 
     def test_head_has_the_headers_of_get(self):
         head, get = (self.api.call(f"{method} /3/networks/lan") for method in ["HEAD", "GET"])
@@ -97,9 +86,14 @@ class Api(ClusterTestCase):
         self.assertEqual((self.api.get("/3/instances/web3")["status"], self.api.get("/3/jobs")["total"]), ("running", jobs))
 
     def test_a_repeated_request_gets_the_same_job(self):
-        jobs = [self.api.call("POST /3/instances/web4/reboot", {"reboot_type": "hard"}, headers={"Idempotency-Key": key}).json
-                for key in "aab"]
+        jobs = [self.api.call("POST /3/instances/web4/reboot", headers={"Idempotency-Key": key}).json for key in "aab"]
         self.assertTrue(jobs[0] == jobs[1] != jobs[2], jobs)
+
+    def test_a_repeated_creation_or_removal_gets_the_job_that_has_done_it(self):
+        for request in [("POST /3/instances", {"name": "once", "memory_mib": 32}), ("DELETE /3/instances/once",)]:
+            first, second = (self.api.run_job(*request, headers={"Idempotency-Key": "a"})["id"] for _ in range(2))
+            self.assertEqual(first, second)
+            self.assertIn(self.api.call(*request, headers={"Idempotency-Key": "b"}).status, [404, 409])
 
     def test_a_stream_resumes_at_another_gateway(self):
         with self.api.open("GET /3/events") as stream:

@@ -188,7 +188,7 @@ class Tools(ClusterTestCase):
     def setUpClass(cls):
         super().setUpClass()
         for number in range(4):
-            cls.api.create(f"web{number}", disk_template="fake-mirrored", disks=[{"size": 8}], snode="node1.demo")
+            cls.api.create(f"web{number}", disk_template="fake-mirrored", disks=[{"size_mib": 8}], secondary_node="node1.demo")
         cls.api.create("lost", "node3.demo")
         # htools reject an unknown certificate, so use plain HTTP.
         cls.plain = Gateway(cls.work, "--no-tls")

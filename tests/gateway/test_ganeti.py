@@ -39,8 +39,8 @@ class Services(ClusterTestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.api.create("web", nics=[{"mode": "routed", "link": "100", "ip": "192.0.2.7"}], disk_template="fake-mirrored",
-                       disks=[{"size": 8}], snode="node3.demo")
+        cls.api.create("web", disk_template="fake-mirrored", disks=[{"size_mib": 8}], secondary_node="node3.demo")
+        cls.gantry("instance", "modify", "--net", "add:mode=routed,link=100,ip=192.0.2.7", "web")
 
     def python(self, *args, **options):
         env = {**os.environ, "GANETI_ROOTDIR": str(self.root), "GANETI_HOSTNAME": "node1.demo", "PYTHONPATH": str(GANETI)}

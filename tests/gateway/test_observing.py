@@ -53,7 +53,7 @@ class Observing(ClusterTestCase):
         self.assertTrue(used and used <= found.keys(), used - found.keys())
 
     def test_a_trace_leads_from_the_request_to_qemu(self):
-        answer = self.api.call("POST /3/instances/guest/migrate", {"target_node": "node3.demo"})
+        answer = self.api.call("POST /3/instances/guest/migrate", {"node": "node3.demo"})
         self.assertEqual(self.api.wait_for_job(answer.json["job"])["ops"][0]["error"], None)
 
         def path():

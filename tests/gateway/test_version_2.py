@@ -1,15 +1,16 @@
 """Tests of the parts of Ganeti's remote API that its client library does not cover."""
 
+import json
 import signal
 
-from fixture import SMALL, ClusterTestCase
+from fixture import ROOT, SMALL, ClusterTestCase
 
 
 class Version2(ClusterTestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.api.create("web", disk_template="file", disks=[{"size": 1}], start=False)
+        cls.api.create("web", disk_template="file", disks=[{"size_mib": 1}], start=False)
 
     def submit_and_wait(self, *request):
         answer = self.api.call(*request)
@@ -18,10 +19,8 @@ class Version2(ClusterTestCase):
         self.assertEqual(job["status"], "success", job["ops"][0]["error"])
         return self.api.get(f"/2/jobs/{answer.json}")
 
-    def writable(self, op_id):
-        paths = self.api.get("/3/openapi.json")["paths"].values()
-        bodies = (methods["patch"]["requestBody"]["content"]["application/json"]["schema"] for methods in paths if "patch" in methods)
-        return next(schema["properties"] for schema in bodies if schema["title"] == op_id)
+    def writable(self, opcode):
+        return json.loads((ROOT / "tests/it/schema/formats.json").read_text())["$defs"][opcode]["properties"]
 
     def test_a_dry_run_changes_nothing(self):
         state = lambda: self.api.get("/2/instances/web")["serial_no"]
@@ -42,7 +41,8 @@ class Version2(ClusterTestCase):
                     self.assertEqual(state(), before)
 
     def test_a_reinstall_does_not_stop_a_protected_instance(self):
-        self.api.create("kept", disk_template="file", disks=[{"size": 1}], start=False, settings={"protected": True})
+        self.api.create("kept", disk_template="file", disks=[{"size_mib": 1}], start=False)
+        self.api.run_job("PATCH /3/instances/kept", {"protected": True})
         answer = self.api.call("POST /2/instances/kept/reinstall", {})
         self.assertEqual(answer.status, 200, answer.text)
         job = self.api.wait_for_job(answer.json)
@@ -56,10 +56,10 @@ class Version2(ClusterTestCase):
         self.gantry("cluster", "modify", "--enabled-disk-templates", "file,diskless", "--ipolicy-disk-templates", "file,diskless")
         # Ganeti also cannot accept nicparams and a node's ndparams in the form in which it returns them.
         for read, write, fields in [
-            ("/2/info", "PUT /2/modify", self.writable("OP_CLUSTER_SET_PARAMS").keys() - {"compression_tools", "nicparams"}),
+            ("/2/info", "PUT /2/modify", self.writable("ClusterSetParams").keys() - {"compression_tools", "nicparams"}),
             ("/2/groups/default", "PUT /2/groups/default/modify",
              {"alloc_policy", "custom_ndparams", "custom_ipolicy", "custom_diskparams"}),
-            ("/2/nodes/node2.demo", "POST /2/nodes/node2.demo/modify", self.writable("OP_NODE_SET_PARAMS").keys() - {"ndparams"}),
+            ("/2/nodes/node2.demo", "POST /2/nodes/node2.demo/modify", self.writable("NodeSetParams").keys() - {"ndparams"}),
         ]:
             with self.subTest(read):
                 settings = lambda: {key: value for key, value in self.api.get(read).items() if key in fields}

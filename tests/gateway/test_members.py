@@ -1,0 +1,122 @@
+"""Tests what the members of a project can do, and that they cannot get out of it."""
+
+from fixture import ClusterTestCase
+
+NEW = {"name": "new", "project": "shop", "memory_mib": 32, "os": "image:base", "disks": [{"size_mib": 4}]}
+
+
+class Members(ClusterTestCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        api = cls.api
+        cls.add_repository("vault")
+        for project, image, network, subnet in [("shop", "base", "lan", "10.1.0.0/24"), ("hidden", "hidden-os", "hidden-lan", "10.2.0.0/24")]:
+            api.add_image(image)
+            api.add_network(network, subnet)
+            api.add_project(project, images=[image], networks=[network], disk_template="sharedfile")
+        api.add_account("ann", shop="manager")
+        api.create_with_disk("own", project="shop", os="image:base", start=False)
+        api.create_with_disk("hidden-db", project="hidden", os="image:hidden-os", start=False)
+
+    def run_job(self, *request, **options):
+        return self.api.run_job(*request, user="ann", **options)
+
+    def test_a_manager_runs_the_whole_life_of_an_instance(self):
+        path = "/3/instances/life"
+        self.run_job("POST /3/instances", NEW | {"name": "life", "interfaces": [{"network": "lan"}], "login": {"password": "open-sesame"}})
+        self.assert_fields(self.api.get(path, user="ann"), status="running", project="shop", right="manage", disk_template="sharedfile")
+        for request, body in [
+            (f"PATCH {path}", {"vcpus": 2, "memory_mib": 64, "notes": "mine"}), (f"POST {path}/reboot", None), (f"POST {path}/stop", None),
+            (f"POST {path}/disks", {"size_mib": 4}), (f"PATCH {path}/disks/0", {"size_mib": 12}), (f"DELETE {path}/disks/1", None),
+            (f"POST {path}/interfaces", {"network": "lan"}), (f"DELETE {path}/interfaces/0", None),
+        ]:
+            self.run_job(request, body)
+        self.assert_fields(self.api.get(path, user="ann"), vcpus=2, memory_mib=64, disk_mib=12, notes="mine")
+        self.assertEqual(self.api.column(f"{path}/interfaces", "antispoof"), ["ip"])
+
+        self.write_disk("life", "backup")
+        self.api.run_job(f"POST {path}/backups")
+        [backup] = self.api.column(f"{path}/backups", "id", user="ann")
+        self.write_disk("life", "snapshot")
+        self.run_job(f"POST {path}/snapshots")
+        for verb, body, content in [("reinstall", {}, "base"), ("snapshots/snap1/revert", {}, "snapshot"), ("restore", {"backup": backup}, "backup")]:
+            self.run_job(f"POST {path}/{verb}", body)
+            self.assertEqual(self.read_disk("life"), content)
+
+        for request in [f"DELETE {path}/snapshots/snap1", f"POST {path}/start", f"DELETE {path}"]:
+            job = self.run_job(request)
+        self.assert_fields(self.api.get(f"/3/jobs/{job['id']}", user="ann"), status="success", user="ann@api")
+        self.assertNotIn("life", self.api.column("/3/instances"))
+
+    def test_a_repeated_creation_or_removal_gets_the_job_that_has_done_it(self):
+        for request in [("POST /3/instances", NEW | {"name": "once"}), ("DELETE /3/instances/once",)]:
+            first, second = (self.run_job(*request, headers={"Idempotency-Key": "a"})["id"] for _ in range(2))
+            self.assertEqual(first, second)
+
+    def test_a_new_instance_cannot_reach_beyond_the_project(self):
+        interface = lambda **fields: {"interfaces": [{"network": "lan", **fields}]}
+        for fields, pointer in [
+            ({"project": None}, "/project"), ({"project": "hidden"}, "/project"), ({"project": "missing"}, "/project"),
+            ({"node": "node1.demo"}, "/node"), ({"group": "default"}, "/group"), ({"tags": ["owner:ann"]}, "/tags"),
+            ({"disk_template": "file"}, "/disk_template"), ({"hypervisor": "chroot"}, "/hypervisor"),
+            ({"os": "noop"}, "/os"), ({"os": "image:hidden-os"}, "/os"), ({"os": "image:missing"}, "/os"),
+            ({"cdrom": "hidden-os"}, "/cdrom"), ({"os_parameters": {"os-image": "/x"}}, "/os_parameters/os-image"),
+            ({"hypervisor_parameters": {"kernel_path": "/x"}}, "/hypervisor_parameters/kernel_path"),
+            (interface(network="hidden-lan"), "/interfaces/0/network"), (interface(network="missing"), "/interfaces/0/network"),
+            (interface(ip="10.1.0.77"), "/interfaces/0/ip"), (interface(mac="aa:00:00:00:00:01"), "/interfaces/0/mac"),
+            (interface(antispoof="off"), "/interfaces/0/antispoof"), ({"interfaces": [{"link": "br0"}]}, "/interfaces"),
+        ]:
+            with self.subTest(fields):
+                self.assert_refused("POST /3/instances", NEW | fields, 403, pointer, user="ann")
+
+    def test_a_change_cannot_reach_beyond_the_project(self):
+        change = "PATCH /3/instances/own"
+        for request, body, pointer in [
+            (change, {"project": "hidden"}, "/project"), (change, {"project": ""}, "/project"),
+            (change, {"settings": {"project": "default"}}, "/settings/project"),
+            (change, {"settings": {"start_order": "1"}}, "/settings/start_order"),
+            (change, {"add_tags": ["x"]}, "/add_tags"), (change, {"cdrom": "hidden-os"}, "/cdrom"),
+            (change, {"hypervisor_parameters": {"cdrom_image_path": "/x"}}, "/hypervisor_parameters/cdrom_image_path"),
+            (change, {"backend_parameters": {"auto_balance": "false"}}, "/backend_parameters/auto_balance"),
+            (change, {"os_parameters": {"os-image": "/x"}}, "/os_parameters/os-image"),
+            ("POST /3/instances/own/reinstall", {"os": "noop"}, "/os"),
+            ("POST /3/instances/own/reinstall", {"os": "image:hidden-os"}, "/os"),
+            ("POST /3/instances/own/interfaces", {"network": "hidden-lan"}, "/network"),
+        ]:
+            with self.subTest(body):
+                self.assert_refused(request, body, 403, pointer, user="ann")
+
+    def test_lists_have_only_what_belongs_to_the_project(self):
+        for path, own in [("/3/instances", "own"), ("/2/instances?bulk=1", "own"), ("/3/projects", "shop"),
+                          ("/3/images", "base"), ("/3/os", "image:base"), ("/3/networks", "lan"), ("/3/jobs", "items")]:
+            text = str(self.api.get(path, user="ann"))
+            self.assertTrue(f"'{own}'" in text and "hidden" not in text, text)
+        self.assert_refused("GET /3/projects/hidden", None, 404, user="ann")
+
+    def test_taking_the_name_of_a_removed_instance_does_not_give_its_backups(self):
+        self.api.create_with_disk("heir", project="hidden", os="image:hidden-os", start=False)
+        self.api.run_job("POST /3/instances/heir/backups")
+        [backup] = self.api.column("/3/instances/heir/backups", "id")
+        self.api.run_job("DELETE /3/instances/heir")
+        self.run_job("POST /3/instances", NEW | {"name": "heir", "start": False})
+        self.assertEqual(self.api.items("/3/instances/heir/backups", user="ann"), [])
+        self.assert_refused("POST /3/instances/heir/restore", {"backup": backup}, 400, "/backup", user="ann")
+
+    def test_a_waiting_job_fails_if_its_user_leaves_the_project(self):
+        self.api.add_account("leaver", shop="manager")
+        with self.api.paused_jobs():
+            job = self.api.call("DELETE /3/instances/own", user="leaver").json["job"]
+            self.api.change("DELETE /3/projects/shop/members/leaver")
+        self.assert_fields(self.api.wait_for_job(job)["ops"][0]["error"], code="forbidden")
+
+    def test_a_token_for_one_project_stays_out_of_the_others_of_its_user(self):
+        self.api.add_account("both", shop="manager", hidden="manager")
+        job = self.api.run_job("PATCH /3/instances/own", {"notes": "private"}, user="both")["id"]
+        token = self.api.add_token("both", "manage", project="hidden")
+        self.assert_refused("POST /3/instances", NEW, 403, "/project", token=token)
+        self.assert_refused(f"GET /3/jobs/{job}", None, 404, token=token)
+        self.assertEqual(self.api.column("/3/instances", token=token), ["hidden-db"])
+
+    def test_a_project_with_instances_is_not_removed(self):
+        self.assert_refused("DELETE /3/projects/shop", None, 409)
