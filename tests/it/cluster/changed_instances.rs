@@ -36,6 +36,7 @@ fn rows_that_are_not_listed_stay_the_same_during_an_instances_life() {
             ops::remove("web1").into(),
         ];
         let mut n_compared = 0;
+        let mut n_resets = 0;
         for op in life {
             let job = client.submit_one(op).await;
             while cluster.state().unfinished.contains(&job) {
@@ -43,7 +44,12 @@ fn rows_that_are_not_listed_stay_the_same_during_an_instances_life() {
                 cursor = answer.cursor;
                 let new = read_rows(&cluster, cursor).await;
                 let mut unlisted = new.clone();
-                let rows = answer.rows.expect("no change affects all rows");
+                // All rows change once, when a new master stops waiting for first reports.
+                let Some(rows) = answer.rows else {
+                    old = new;
+                    n_resets += 1;
+                    continue;
+                };
                 for uuid in rows.changed.iter().chain(&rows.removed) {
                     old.remove(&uuid.to_string());
                     unlisted.remove(&uuid.to_string());
@@ -53,6 +59,7 @@ fn rows_that_are_not_listed_stay_the_same_during_an_instances_life() {
                 old = new;
             }
         }
+        assert!(n_resets <= 1, "{n_resets} times, all rows had to be read");
         assert!(n_compared > 5, "the master has listed rows that did not change");
     });
 }

@@ -153,7 +153,7 @@ fn columns_of_an_instance() {
         "disks_active": false, "disk.problems": [null], "disk_health": "ok",
         "snapshots": [], "snapshot.details": [],
         "settings": {}, "protected": false, "notes": "", "start_order": "(unavail)",
-        "start_delay": 0, "snapshot_schedule": "(unavail)",
+        "start_delay": 0, "snapshot_schedule": "(unavail)", "project": "(unavail)",
         "last_backup": "(unavail)", "last_drill": "(unavail)", "last_successes": [],
     });
     check(&with_instance(), Resource::Instance, "web1", &merge(expected, more));
