@@ -49,6 +49,7 @@ pub fn check_member_request(
     op: &OpCode,
 ) -> Result<(), Fault> {
     let needed = match op {
+        OpCode::InstanceQueryData(_) => Right::Read,
         OpCode::InstanceStartup(op) if op.hvparams.is_empty() => Right::Operate,
         OpCode::InstanceShutdown(_) | OpCode::InstanceReboot(_) => Right::Operate,
         _ => Right::Manage,
@@ -85,6 +86,7 @@ impl Rules<'_> {
         };
         let instance_name = instance.name.clone();
         match op {
+            OpCode::InstanceQueryData(_) => Ok(()),
             OpCode::InstanceSetParams(op) => self.check_modification(op, instance),
             OpCode::InstanceReinstall(op) => self.check_reinstallation(op, instance),
             OpCode::InstanceStartup(op) => {
