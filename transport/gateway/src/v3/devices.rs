@@ -7,6 +7,7 @@ use gantry_client::View;
 use gantry_client::views::NetworkView;
 use gantry_model::config::FirmwareDisk;
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
+use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DeviceRef, DiskValues, InstanceActivateDisks, InstanceGrowDisk,
     InstanceReplaceDisks, InstanceSetParams, IpChoice, NicRequest, ReplaceMode,
@@ -108,6 +109,9 @@ pub(crate) async fn list_disks(call: Call) -> ApiResult<JsonList<api::Disk>> {
 }
 
 pub(crate) async fn add_disk(call: Arc<Call>, new: api::NewDisk) -> Opcodes {
+    if new.name.as_ref().is_some_and(|name| !is_device_name(name)) {
+        return Err(ApiError::invalid("/name", format!("it must be {DEVICE_NAME_EXPECTED}")));
+    }
     let values = DiskValues {
         size: Some(MiB(new.size_mib.into())),
         name: new.name,

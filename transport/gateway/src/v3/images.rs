@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use gantry_api as api;
-use gantry_model::config::images::{Image, ImageKind, image_name_of, upload_location};
+use gantry_model::config::images::{Image, ImageKind, image_name_of, is_download, upload_location};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{FILE_CHUNK_BYTES, UploadImage, UploadStep};
 use gantry_model::names::ImageName;
@@ -65,6 +65,16 @@ pub(crate) async fn list_os(call: Call) -> ApiResult<JsonList<String>> {
 }
 
 pub(crate) async fn create(_: Arc<Call>, new: api::NewImage) -> Opcodes {
+    if is_download(&new.source)
+        && new.checksum.is_none()
+        && new.checksums.is_none()
+        && !new.no_verify
+    {
+        return Err(ApiError::invalid(
+            "/checksum",
+            "a download needs it, or checksums, or no_verify",
+        ));
+    }
     one(ImageAdd {
         checksums: new.checksums,
         no_verify: new.no_verify,

@@ -30,6 +30,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("add_tags", &["tag"]),
     ("tags", &["tag"]),
     ("timeout_s", &["timeout"]),
+    ("project", &["set project"]),
 ];
 
 /// The body of a request that takes none.
@@ -115,7 +116,11 @@ pub(super) fn blame(body: &Value, mut error: ApiError) -> ApiError {
     let scored =
         fields.into_iter().rev().map(|(pointer, value)| (score(&text, &pointer, value), pointer));
     let best = scored.filter(|(score, _)| *score > 0).max_by_key(|(score, _)| *score);
-    let Some((_, pointer)) = best else { return error };
+    let only_field = body
+        .as_object()
+        .filter(|fields| fields.len() == 1 && error.status == StatusCode::BAD_REQUEST);
+    let only_field = only_field.and_then(|fields| fields.keys().next()).map(|key| child("", key));
+    let Some(pointer) = best.map(|(_, pointer)| pointer).or(only_field) else { return error };
     // Status 404 is for the object in the path.
     if error.status == StatusCode::NOT_FOUND {
         error.status = StatusCode::BAD_REQUEST;
@@ -133,11 +138,24 @@ fn score(text: &str, pointer: &str, value: &Value) -> u8 {
     let has_value =
         value.as_str().is_some_and(|value| mentions(text, image_name_of(value).unwrap_or(value)));
     match pointer {
+        _ if is_other_device(text, pointer) => 0,
         _ if has_synonym => 5,
         // Most errors name the object, its project or its node in passing.
         "/name" | "/project" | "/node" => u8::from(has_key && has_value),
         _ => 2 * (u8::from(has_key) + u8::from(has_value)),
     }
+}
+
+/// Whether `text` names a disk or an interface by its index, and `pointer` is in another one.
+fn is_other_device(text: &str, pointer: &str) -> bool {
+    let devices = [("/disks/", "disk "), ("/disks/", "disk-size/"), ("/interfaces/", "interface ")];
+    let index_at =
+        |text: &str| text.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u32>().ok();
+    devices.into_iter().any(|(list, phrase)| {
+        let own = pointer.strip_prefix(list).and_then(index_at);
+        let named = text.split(phrase).skip(1).find_map(index_at);
+        own.zip(named).is_some_and(|(own, named)| own != named)
+    })
 }
 
 fn mentions(text: &str, word: &str) -> bool {

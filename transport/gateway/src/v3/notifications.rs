@@ -73,6 +73,18 @@ fn to_severity(severity: Severity) -> api::Severity {
 }
 
 pub(crate) async fn create(_: Arc<Call>, new: api::NewReceiver) -> Opcodes {
+    let api::ReceiverPatch { url, signing_key, smtp_server, mail_from, .. } = &new.settings;
+    let required: &[_] = match new.kind {
+        api::ReceiverKind::Mail => &[("smtp_server", smtp_server), ("mail_from", mail_from)],
+        api::ReceiverKind::Webhook => &[("url", url), ("signing_key", signing_key)],
+        api::ReceiverKind::Heartbeat => &[("url", url)],
+    };
+    if let Some((field, _)) = required.iter().find(|(_, value)| value.is_none()) {
+        return Err(ApiError::invalid(
+            &format!("/settings/{field}"),
+            "this kind of receiver needs it",
+        ));
+    }
     let kind = match new.kind {
         api::ReceiverKind::Mail => ReceiverKind::Mail,
         api::ReceiverKind::Webhook => ReceiverKind::Webhook,
