@@ -116,6 +116,11 @@ async fn run_request(gateway: Arc<Gateway>, route: &'static Route, request: Requ
     };
     let permit = match admit(&mut call).await {
         Ok(permit) => permit,
+        // A member who has removed an instance has no right to it, but may repeat the request.
+        Err(error) if error.status == StatusCode::NOT_FOUND && route.method == Method::DELETE => {
+            call.arguments = call::parse_arguments(route, head.uri.query().unwrap_or_default())?;
+            return crate::submit::find_earlier_answer(&call).await?.ok_or(error);
+        }
         Err(error) => return Err(audit_denial(&call, error).await),
     };
     // Users without read access stay under the connection limit for unauthenticated peers.

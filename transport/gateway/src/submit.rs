@@ -275,8 +275,14 @@ pub(crate) async fn submit_job(call: &Call, NewJob { ops }: NewJob) -> ApiResult
     Ok(accepted(call, serde_json::from_value(job).map_err(ApiError::internal)?))
 }
 
+/// Returns the answer to an earlier request of version 3 with the same `Idempotency-Key`.
+pub(crate) async fn find_earlier_answer(call: &Call) -> ApiResult<Option<HttpResponse>> {
+    let Some(client) = idempotent_client(call) else { return Ok(None) };
+    Ok(client.find_earlier_submission().await?.pop().map(|job| accepted(call, job)))
+}
+
 /// The answer of version 3 to a request that has become a job.
-pub(crate) fn accepted(call: &Call, JobId(job): JobId) -> HttpResponse {
+fn accepted(call: &Call, JobId(job): JobId) -> HttpResponse {
     let response = Json::new(call, &gantry_api::Submitted { job }).into_http();
     response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}"))
 }

@@ -74,10 +74,8 @@ pub(crate) async fn handle(mut call: Call, build: Builder) -> ApiResult {
         result => return result,
     };
     // The first attempt may have created or removed the object.
-    if let Some(client) = submit::idempotent_client(&call)
-        && let Some(job) = client.find_earlier_submission().await?.pop()
-    {
-        return Ok(submit::accepted(&call, job));
+    if let Some(answer) = submit::find_earlier_answer(&call).await? {
+        return Ok(answer);
     }
     Err(audit_denial(&call, error).await)
 }
