@@ -1,9 +1,11 @@
 //! Converts the cluster's types to those of the API.
 
 use gantry_api as api;
-use gantry_model::config::CaptureMode;
+use gantry_model::config::{CaptureMode, InstanceSettings};
 use gantry_model::jobs::locks::LockMode;
-use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
+use gantry_model::jobs::plan::{
+    ChangedObject, JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep,
+};
 use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::opcodes::{JobStatus, SubmittedJobs};
@@ -149,6 +151,13 @@ fn planned_step(step: PlannedStep) -> api::PlannedStep {
     api::PlannedStep { name, action, node, undo, may_fail }
 }
 
-pub(super) fn change(PlannedChange { object, field, before, after }: PlannedChange) -> api::Change {
+pub(super) fn change(planned: PlannedChange) -> api::Change {
+    let PlannedChange { object, field, mut before, mut after } = planned;
+    // Default settings are not stored, so the first change would seem to set all of them.
+    if matches!(object, ChangedObject::Instance(_)) && field == "settings" {
+        for side in [&mut before, &mut after].into_iter().filter(|side| side.is_null()) {
+            *side = serde_json::json!(InstanceSettings::default());
+        }
+    }
     api::Change { object: object.to_string(), field, before, after }
 }
