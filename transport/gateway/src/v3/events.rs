@@ -221,7 +221,7 @@ pub(super) fn undo(subject: &mut Subject, change: &Value) {
         // A project with the old name need not be the old project.
         Some("settings.project") => subject.project = None,
         Some("settings") if before["project"] != change["after"]["project"] => {
-            subject.project = None
+            subject.project = None;
         }
         _ => {}
     }

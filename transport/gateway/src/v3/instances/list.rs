@@ -221,7 +221,7 @@ fn sort(rows: &mut [&ListedInstance], order: api::InstanceOrder, loads: &Loads) 
         Order::Memory => rows.sort_by_key(|row| row.columns.memory_mib),
         Order::Disk => rows.sort_by_cached_key(|row| row.disk_mib()),
         Order::CpuUse => {
-            rows.sort_by_cached_key(|row| row.load(loads).cpus.map(|cpus| (cpus * 1e3) as u64))
+            rows.sort_by_cached_key(|row| row.load(loads).cpus.map(|cpus| (cpus * 1e3) as u64));
         }
         Order::MemoryUse => rows.sort_by_cached_key(|row| row.load(loads).memory_mib),
     }
