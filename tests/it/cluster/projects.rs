@@ -19,7 +19,8 @@ async fn change_shop(cluster: &SimCluster, change: ProjectChange) {
 
 /// Three nodes, and a project that may have two instances.
 async fn with_shop(seed: u64) -> SimCluster {
-    let cluster = SimCluster::with_pool(seed, 3, 3).await;
+    let mut cluster = SimCluster::with_pool(seed, 3, 3).await;
+    cluster.wait_for_raft_members(3, 0).await;
     let changes = vec![AccountChange::AddProject(shop())];
     cluster.client().change_accounts(changes).await.expect("accepted");
     change_shop(&cluster, ProjectChange::Limit(QuotaKind::Instances, Some(2))).await;
