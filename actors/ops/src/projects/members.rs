@@ -235,6 +235,7 @@ impl Rules<'_> {
             self.check_os(&instance.os, parameters)?;
         }
         check_names(op.settings.iter().flat_map(BTreeMap::keys), &SETTINGS)?;
+        check_removals(op, instance)?;
         for change in op.nics.iter().filter(|change| change.action != DeviceAction::Remove) {
             check_appends(change.action, &change.device)?;
             self.check_nic(&change.values)?;
@@ -359,6 +360,24 @@ fn check_first_disk(disk: &DiskRequest) -> Result<(), Fault> {
         .retain(|name, value| disk.is_firmware() && name == "access" && value == "kernelspace");
     let name = disk.name.clone();
     check_same(disk, &DiskRequest { size: disk.size, name, ext_params, ..DiskRequest::default() })
+}
+
+/// A guest can refuse to release a device. It would block its node's jobs until the timeout, and
+/// keep an interface whose address and firewall rules the cluster no longer tracks.
+fn check_removals(op: &InstanceSetParams, instance: &Instance) -> Result<(), Fault> {
+    let mut actions = op
+        .nics
+        .iter()
+        .map(|change| change.action)
+        .chain(op.disks.iter().map(|change| change.action));
+    if instance.admin_state == AdminState::Up
+        && actions.any(|action| action == DeviceAction::Remove)
+    {
+        return Err(crate::wrong_state(
+            "stop the instance before you remove a disk or an interface",
+        ));
+    }
+    Ok(())
 }
 
 fn check_appends(action: DeviceAction, device: &DeviceRef) -> Result<(), Fault> {

@@ -212,3 +212,15 @@ fn a_project_does_not_get_the_next_object_with_a_name_that_it_had() {
     let project = fixture.state.find_project(&shop()).unwrap();
     assert_eq!(json!([project.networks, project.images]), json!([["net2"], []]));
 }
+
+#[test]
+fn a_member_removes_no_device_from_a_running_guest() {
+    let mut fixture = with_shop();
+    for kind in ["disks", "nics"] {
+        let removal = modify(json!({ kind: [["remove", 0, {}]] }));
+        fixture.set_admin_state(AdminState::Down);
+        assert_eq!(as_ann(&fixture, &removal), Ok(()));
+        fixture.set_admin_state(AdminState::Up);
+        assert_eq!(as_ann(&fixture, &removal), Err(FaultCode::WrongState));
+    }
+}
