@@ -242,6 +242,12 @@ impl Rules<'_> {
         }
         for change in op.disks.iter().filter(|change| change.action != DeviceAction::Remove) {
             check_appends(change.action, &change.device)?;
+            // It would get the cluster's template instead of the project's.
+            if instance.disks.is_empty() {
+                return Err(forbidden(
+                    "members cannot add a first disk; create an instance with one",
+                ));
+            }
             let DiskValues { size, name, .. } = change.values.clone();
             if FirmwareDisk::from_name(name.as_deref()).is_some() {
                 return Err(forbidden("that name is reserved for the firmware's disk"));

@@ -224,3 +224,12 @@ fn a_member_removes_no_device_from_a_running_guest() {
         assert_eq!(as_ann(&fixture, &removal), Err(FaultCode::WrongState));
     }
 }
+
+#[test]
+fn a_member_gets_no_other_template_by_way_of_a_diskless_instance() {
+    let mut fixture = with_shop();
+    let addition = modify(json!({ "disks": [["add", { "size": 1 }]] }));
+    assert_eq!(as_ann(&fixture, &addition), Ok(()));
+    fixture.run(modify(json!({ "disks": [["remove", 0, {}]] })));
+    assert_eq!(as_ann(&fixture, &addition), Err(FaultCode::Forbidden));
+}
