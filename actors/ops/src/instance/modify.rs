@@ -387,6 +387,7 @@ fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Re
         log_lines: Vec::new(),
     };
     settings::check_protection(op, old)?;
+    settings::check_project(op, &plan)?;
     new_primary::plan_change(op, state, facts, &mut plan)?;
     disks::plan_changes(op, state, facts, &mut plan)?;
     convert::plan_change(op, state, facts, &mut plan)?;

@@ -233,3 +233,12 @@ fn a_member_gets_no_other_template_by_way_of_a_diskless_instance() {
     fixture.run(modify(json!({ "disks": [["remove", 0, {}]] })));
     assert_eq!(as_ann(&fixture, &addition), Err(FaultCode::Forbidden));
 }
+
+#[test]
+fn a_guest_that_runs_although_it_is_marked_as_stopped_frees_no_quota() {
+    let mut fixture = with_shop();
+    fixture.run(modify(json!({ "beparams": { "vcpus": 2 } })));
+    fixture.run(on_web1("INSTANCE_STARTUP", json!({ "no_remember": true })));
+    let (_, message) = fixture.check_error(modify(json!({ "beparams": { "vcpus": 1 } })));
+    assert!(message.contains("marked as stopped"), "{message}");
+}

@@ -1,6 +1,6 @@
 //! Changes an instance's settings, and keeps the disks of a protected instance.
 
-use gantry_model::config::{Cluster, Instance};
+use gantry_model::config::{AdminState, Cluster, Instance};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{DeviceAction, InstanceSetParams};
 
@@ -16,6 +16,20 @@ pub(super) fn check_protection(op: &InstanceSetParams, old: &Instance) -> Result
     let mut actions = op.disks.iter().map(|change| &change.action);
     if actions.any(|action| matches!(action, DeviceAction::Remove | DeviceAction::Detach)) {
         check_unprotected(old, "remove or detach a disk")?;
+    }
+    Ok(())
+}
+
+/// Members may shrink an instance that is marked as stopped. If its guest runs anyway, that would
+/// free quota which the guest still uses.
+pub(super) fn check_project(op: &InstanceSetParams, plan: &Plan) -> Result<(), Fault> {
+    let runs_unmarked = plan.is_running && plan.old.admin_state != AdminState::Up;
+    let changes_size = op.beparams.is_some() || !op.disks.is_empty() || !op.nics.is_empty();
+    if plan.old.settings.project.is_some() && runs_unmarked && changes_size {
+        let name = &plan.old.name;
+        return Err(crate::wrong_state(format!(
+            "instance {name} runs although it is marked as stopped; start or stop it first"
+        )));
     }
     Ok(())
 }
