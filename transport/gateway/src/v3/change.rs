@@ -21,11 +21,11 @@ use crate::tables::text;
 use crate::v3::input::blame;
 
 /// The opcodes of the job that carries out a request.
-pub(crate) type Opcodes = ApiResult<Vec<OpCode>>;
+pub(crate) type Opcodes = ApiResult<Vec<OpRequest>>;
 
 type Builder = Box<dyn FnOnce(Arc<Call>) -> BoxFuture<'static, Opcodes> + Send>;
 
-pub(super) fn one(op: impl Into<OpCode>) -> Opcodes {
+pub(super) fn one(op: impl Into<OpRequest>) -> Opcodes {
     Ok(vec![op.into()])
 }
 
@@ -33,7 +33,7 @@ pub(super) fn tag_changes(
     object: TagObject,
     add: Vec<String>,
     remove: Vec<String>,
-) -> impl Iterator<Item = OpCode> {
+) -> impl Iterator<Item = OpRequest> {
     let removal =
         (!remove.is_empty()).then(|| TagsDel { object: object.clone(), tags: remove }.into());
     let addition = (!add.is_empty()).then(|| TagsSet { object, tags: add }.into());
@@ -89,11 +89,11 @@ async fn complete_name(call: &mut Call) -> ApiResult<()> {
     Ok(())
 }
 
-async fn check_and_submit(call: &Call, ops: Vec<OpCode>) -> ApiResult {
+async fn check_and_submit(call: &Call, ops: Vec<OpRequest>) -> ApiResult {
     if ops.is_empty() {
         return Err(ApiError::bad_request("the body has nothing to change"));
     }
-    let job = submit::build_job(call, ops.into_iter().map(OpRequest::from).collect())?;
+    let job = submit::build_job(call, ops)?;
     if !call.flag("plan") && call.route.mode != Mode::Urgent {
         call.gateway.access.count_change(&call.caller)?;
         call.client.plan(job.clone()).await?;

@@ -7,10 +7,12 @@ use gantry_client::View;
 use gantry_client::views::NetworkView;
 use gantry_model::config::FirmwareDisk;
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
+use gantry_model::ids::InstanceUuid;
 use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DeviceRef, DiskValues, InstanceActivateDisks, InstanceGrowDisk,
-    InstanceReplaceDisks, InstanceSetParams, IpChoice, NicRequest, ReplaceMode,
+    InstanceReplaceDisks, InstanceSetParams, IpChoice, NicRequest, OpRequest, Precondition,
+    ReplaceMode,
 };
 use gantry_model::query::Resource;
 use gantry_model::units::MiB;
@@ -36,6 +38,9 @@ pub(super) struct Disks {
     modes: Vec<String>,
     #[serde(rename = "disk.problems")]
     problems: Option<Vec<Option<String>>>,
+    #[serde(rename = "uuid")]
+    instance: InstanceUuid,
+    serial_no: u64,
 }
 
 impl View for Disks {
@@ -124,7 +129,14 @@ pub(crate) async fn grow_disk(call: Arc<Call>, patch: api::DiskPatch) -> Opcodes
     let disks: Disks = call.client.get(call.key()).await?;
     let index = find_device(&call, "disk", &disks.uuids, &disks.names)?;
     let op = InstanceGrowDisk::new(call.instance_name()?, index as u32, MiB(patch.size_mib.into()));
-    one(InstanceGrowDisk { absolute: true, ..op })
+    let mut request = OpRequest::from(InstanceGrowDisk { absolute: true, ..op });
+    // The opcode takes an index, which an earlier job may give to another disk.
+    request.common.expected.push(Precondition::Serial {
+        instance: call.instance_name()?,
+        uuid: disks.instance,
+        serial: disks.serial_no,
+    });
+    one(request)
 }
 
 /// The job names the disk by its UUID, because an earlier job may give its index to another disk.
