@@ -61,6 +61,14 @@ class Instances(ClusterTestCase):
         self.api.run_job("DELETE /3/instances/disks/disks/1")
         self.assertEqual((file.exists(), self.api.column("/3/instances/disks/disks", "size_mib")), (False, [4]))
 
+    def test_a_growth_that_waits_does_not_hit_the_next_disk(self):
+        self.api.create_with_disk("shifted", start=False, disks=[{"size_mib": 4, "name": name} for name in "abcd"])
+        with self.api.paused_jobs():
+            answers = [self.api.call("DELETE /3/instances/shifted/disks/b"), self.api.call("PATCH /3/instances/shifted/disks/c", {"size_mib": 8})]
+        for answer in answers:
+            self.api.wait_for_job(answer.json["job"])
+        self.assertEqual(self.api.column("/3/instances/shifted/disks", "size_mib")[-1], 4)
+
     def test_a_double_click_removes_only_one_disk(self):
         self.api.create_with_disk("clicked", start=False, disks=[{"size_mib": 4, "name": name} for name in "abc"])
         with self.api.paused_jobs():
