@@ -15,7 +15,13 @@ const SPECIAL_KEYS = {
 };
 
 export const attach: Attach = (container, socket) => {
-  const terminal = new Terminal({ screenReaderMode: true, scrollback: 5000, fontSize: 14 });
+  const terminal = new Terminal({
+    screenReaderMode: true,
+    scrollback: 5000,
+    fontSize: 14,
+    // With the default, the underscores of some fonts are cut off.
+    lineHeight: 1.2,
+  });
   const fit = new FitAddon();
   terminal.loadAddon(fit);
   terminal.open(container);
