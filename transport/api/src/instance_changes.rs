@@ -65,7 +65,7 @@ pub enum Profile {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct GuestLogin {
-    /// The account; by default that of the image, such as `debian`.
+    /// The account. The default is the image's, such as `debian`.
     pub user: Option<String>,
     /// Lines of `authorized_keys`.
     pub ssh_keys: Vec<String>,

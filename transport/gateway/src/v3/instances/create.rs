@@ -84,7 +84,7 @@ pub(crate) async fn create(call: Arc<Call>, mut new: api::NewInstance) -> Opcode
     one(op)
 }
 
-/// The requested disk template, or else that of the project, or else the cluster's default.
+/// The requested disk template, or else the project's, or else the cluster's default.
 pub(crate) async fn choose_template(
     call: &Call,
     requested: Option<String>,
