@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use gantry_client::ClientError;
 use gantry_model::opcodes::{OpCode, OpRequest, Operation, TagsDel, TagsSet};
-use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,8 +16,8 @@ use crate::dispatch::audit_denial;
 use crate::response::{ApiError, ApiResult};
 use crate::routes::Mode;
 use crate::submit;
-use crate::tables::text;
 use crate::v3::input::blame;
+use crate::v3::names;
 
 /// The opcodes of the job that carries out a request.
 pub(crate) type Opcodes = ApiResult<Vec<OpRequest>>;
@@ -62,11 +61,14 @@ pub(super) async fn run_at_once<T: Serialize + DeserializeOwned>(
 }
 
 pub(crate) async fn handle(mut call: Call, build: Builder) -> ApiResult {
-    let found = complete_name(&mut call).await;
+    let found = names::resolve(&mut call).await;
     let call = Arc::new(call);
     let result = async {
-        found?;
-        let ops = build(Arc::clone(&call)).await?;
+        let identity = found?;
+        let mut ops = build(Arc::clone(&call)).await?;
+        for op in &mut ops {
+            op.common.expected.extend(identity.clone());
+        }
         check_and_submit(&call, ops).await.map_err(|error| blame(&call.body, error))
     };
     let error = match result.await {
@@ -78,15 +80,6 @@ pub(crate) async fn handle(mut call: Call, build: Builder) -> ApiResult {
         return Ok(answer);
     }
     Err(audit_denial(&call, error).await)
-}
-
-/// Replaces a UUID or an abbreviation in the path with the object's name.
-async fn complete_name(call: &mut Call) -> ApiResult<()> {
-    let kind = call.parameters.first().and_then(|(name, _)| name.strip_suffix("_name"));
-    if let Some(resource) = kind.and_then(Resource::from_name).filter(|_| call.subject.is_none()) {
-        call.parameters[0].1 = text(&call.query_object(resource, &["name"]).await?["name"]);
-    }
-    Ok(())
 }
 
 async fn check_and_submit(call: &Call, ops: Vec<OpRequest>) -> ApiResult {

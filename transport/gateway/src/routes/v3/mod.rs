@@ -20,6 +20,7 @@ use crate::response::ApiResult;
 use crate::v3::change::{self, Opcodes};
 use crate::v3::content::{Answer, Content, SchemaFn};
 use crate::v3::input::{NoBody, parse_body};
+use crate::v3::names;
 
 const ANYONE: Permission = Permission::Nothing;
 const LOGIN: Permission = Permission::Login;
@@ -87,7 +88,19 @@ impl Operation {
         Self { summary, ..self }
     }
 
-    fn answers<A, F>(self, handle: impl Fn(Call) -> F + Send + Sync + 'static) -> Route
+    /// The route finds the object in its path, and then calls `handle`.
+    fn answers<A, F>(self, handle: impl Fn(Call) -> F + Copy + Send + Sync + 'static) -> Route
+    where
+        A: Answer + 'static,
+        F: Future<Output = ApiResult<A>> + Send + 'static,
+    {
+        self.into_route(move |mut call| async move {
+            names::resolve(&mut call).await?;
+            handle(call).await
+        })
+    }
+
+    fn into_route<A, F>(self, handle: impl Fn(Call) -> F + Send + Sync + 'static) -> Route
     where
         A: Answer + 'static,
         F: Future<Output = ApiResult<A>> + Send + 'static,
@@ -119,7 +132,7 @@ impl Operation {
             let body = parse_body(&call.body);
             async move { build(call, body?).await }.boxed()
         };
-        let route = self.answers(move |call| change::handle(call, Box::new(build)));
+        let route = self.into_route(move |call| change::handle(call, Box::new(build)));
         Route { body: schema_of_body::<B>(), ..route }
             .with_arguments(&[REASON, PLAN])
             .returns(Content::Submitted)
