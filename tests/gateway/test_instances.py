@@ -69,6 +69,14 @@ class Instances(ClusterTestCase):
             self.api.wait_for_job(answer.json["job"])
         self.assertEqual(self.api.column("/3/instances/shifted/disks", "size_mib")[-1], 4)
 
+    def test_two_disks_grow_at_the_same_time(self):
+        self.api.create_with_disk("both", start=False, disks=[{"size_mib": 4}] * 2)
+        with self.api.paused_jobs():
+            jobs = [self.api.call(f"PATCH /3/instances/both/disks/{index}", {"size_mib": 8}).json["job"] for index in [0, 1]]
+        for job in jobs:
+            self.api.wait_for_job(job)
+        self.assertEqual(self.api.column("/3/instances/both/disks", "size_mib"), [8, 8])
+
     def test_a_double_click_removes_only_one_disk(self):
         self.api.create_with_disk("clicked", start=False, disks=[{"size_mib": 4, "name": name} for name in "abc"])
         with self.api.paused_jobs():

@@ -12,8 +12,8 @@ use gantry_model::opcodes::{OpCommon, OpRequest, Precondition};
 ///
 /// # Errors
 /// `UnknownEntity` if an object does not exist, `ResourceNotUnique` if it has another UUID,
-/// `ChangedMeanwhile` if it has another serial number, `WrongState` if the primary node is back in
-/// service, and `Forbidden` if the instance has left the user's scope.
+/// `ChangedMeanwhile` if it has another serial number or disk, `WrongState` if the primary node is
+/// back in service, and `Forbidden` if the instance has left the user's scope.
 pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<(), Fault> {
     common.expected.iter().try_for_each(|expected| match expected {
         Precondition::Instance { name, uuid } => {
@@ -37,6 +37,14 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
                 return Ok(());
             }
             let text = format!("instance {instance} has changed since it was read");
+            Err(Fault::new(FaultCode::ChangedMeanwhile, text))
+        }
+        Precondition::Disk { instance, index, uuid } => {
+            let disk = state.find_instance(instance.as_str())?.disks.get(*index as usize);
+            if disk.is_some_and(|disk| disk.uuid == *uuid) {
+                return Ok(());
+            }
+            let text = format!("disk {uuid} is no longer disk {index} of instance {instance}");
             Err(Fault::new(FaultCode::ChangedMeanwhile, text))
         }
         Precondition::Tagged { instance, tag } => {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::OpCode;
-use crate::ids::{InstanceUuid, JobId, NodeUuid};
+use crate::ids::{DiskUuid, InstanceUuid, JobId, NodeUuid};
 use crate::names::{InstanceName, NodeName};
 use crate::opcodes::JobStatus;
 use crate::reasons::Reason;
@@ -65,6 +65,8 @@ pub enum Precondition {
     },
     /// An instance has not changed since a client read it.
     Serial { instance: InstanceName, uuid: InstanceUuid, serial: u64 },
+    /// The disk at this index has this UUID.
+    Disk { instance: InstanceName, index: u32, uuid: DiskUuid },
     /// An instance has the tag that permits the user to operate it.
     Tagged { instance: InstanceName, tag: String },
     /// An instance's primary node is in the group that permits the user to operate it.
@@ -155,6 +157,7 @@ impl OpRequest {
                 }
                 Precondition::PrimaryOut { .. }
                 | Precondition::Serial { .. }
+                | Precondition::Disk { .. }
                 | Precondition::Tagged { .. }
                 | Precondition::Member { .. }
                 | Precondition::InGroup { .. } => continue,

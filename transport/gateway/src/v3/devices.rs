@@ -7,7 +7,7 @@ use gantry_client::View;
 use gantry_client::views::NetworkView;
 use gantry_model::config::FirmwareDisk;
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
-use gantry_model::ids::InstanceUuid;
+use gantry_model::ids::DiskUuid;
 use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DeviceRef, DiskValues, InstanceActivateDisks, InstanceGrowDisk,
@@ -38,9 +38,6 @@ pub(super) struct Disks {
     modes: Vec<String>,
     #[serde(rename = "disk.problems")]
     problems: Option<Vec<Option<String>>>,
-    #[serde(rename = "uuid")]
-    instance: InstanceUuid,
-    serial_no: u64,
 }
 
 impl View for Disks {
@@ -131,10 +128,10 @@ pub(crate) async fn grow_disk(call: Arc<Call>, patch: api::DiskPatch) -> Opcodes
     let op = InstanceGrowDisk::new(call.instance_name()?, index as u32, MiB(patch.size_mib.into()));
     let mut request = OpRequest::from(InstanceGrowDisk { absolute: true, ..op });
     // The opcode takes an index, which an earlier job may give to another disk.
-    request.common.expected.push(Precondition::Serial {
+    request.common.expected.push(Precondition::Disk {
         instance: call.instance_name()?,
-        uuid: disks.instance,
-        serial: disks.serial_no,
+        index: index as u32,
+        uuid: DiskUuid(disks.uuids[index]),
     });
     one(request)
 }
