@@ -199,12 +199,14 @@ impl Access {
     }
 
     /// Verifies credentials with `check`, unless they are cached and still valid.
-    async fn verify<F: Future<Output = ApiResult<Caller>>>(
+    /// `lookup` provides its input. It may wait for the master, so it runs without a permit.
+    async fn verify<T, F: Future<Output = ApiResult<Caller>>>(
         &self,
         name: &str,
         secret: &str,
         from: IpAddr,
-        check: impl FnOnce(OwnedSemaphorePermit) -> F,
+        lookup: impl Future<Output = ApiResult<T>>,
+        check: impl FnOnce(T, OwnedSemaphorePermit) -> F,
     ) -> ApiResult<Caller> {
         let key = sha256(&[name.as_bytes(), secret.as_bytes()]);
         let find_cached = async || {
@@ -235,6 +237,7 @@ impl Access {
                 None
             }
         };
+        let stored = lookup.await?;
         let permits = if name.starts_with(':') {
             &self.token_verifications
         } else {
@@ -251,7 +254,7 @@ impl Access {
             Some(refund_guess) => refund_guess,
             None => self.begin_guess(name, from)?,
         };
-        let caller = check(permit).await?;
+        let caller = check(stored, permit).await?;
         refund_guess();
         {
             let mut verified = self.verified.lock();
@@ -272,8 +275,8 @@ impl Access {
         if name.contains(':') {
             return Err(wrong_login());
         }
-        let check = async |permit: OwnedSemaphorePermit| {
-            let (password, credential) = self.find_password(name).await?.unzip();
+        let check = async |stored: Option<(Password, Credential)>, permit: OwnedSemaphorePermit| {
+            let (password, credential) = stored.unzip();
             let user = name.to_owned();
             let attempt = candidate.to_owned();
             // Hashing cannot be canceled, so it keeps its permit even if the client disconnects.
@@ -289,7 +292,7 @@ impl Access {
             let credential = credential.filter(|_| is_correct).ok_or_else(wrong_login)?;
             Ok(Caller::new(name.to_owned(), credential))
         };
-        self.verify(name, candidate, from, check).await
+        self.verify(name, candidate, from, self.find_password(name), check).await
     }
 
     async fn authenticate_token(&self, token: &str, from: IpAddr) -> ApiResult<Caller> {
@@ -304,10 +307,10 @@ impl Access {
         }
         let no_provider = || ApiError::unauthorized("this gateway has no OIDC provider");
         let oidc = self.oidc.as_ref().ok_or_else(no_provider)?;
-        let check = async |_permit| Ok(Self::caller_from_grant(oidc.accept(token).await?));
+        let check = async |(), _permit| Ok(Self::caller_from_grant(oidc.accept(token).await?));
         // `authenticate_password` rejects names with a colon, so a password is never mistaken for a
         // token.
-        self.verify(&format!(":{token}"), "", from, check).await
+        self.verify(&format!(":{token}"), "", from, async { Ok(()) }, check).await
     }
 
     /// Authenticates a user who returns from the OIDC provider with an authorization code.
@@ -451,6 +454,15 @@ mod tests {
         fn close(&self, _: Duration) -> BoxFuture<'static, ()> {
             async {}.boxed()
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_that_waits_for_the_master_does_not_block_others() {
+        let client = Client::with_transport(Arc::new(NoMaster));
+        let access = Access::from_parts(client, WatchedFile::new("absent".into()), None, false);
+        let mut login = Box::pin(access.authenticate_password("ann", "any", [192, 0, 2, 1].into()));
+        assert!(login.as_mut().now_or_never().is_none());
+        assert_eq!(access.password_verifications.available_permits(), CONCURRENT_VERIFICATIONS_MAX);
     }
 
     #[tokio::test(start_paused = true)]
