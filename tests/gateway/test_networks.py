@@ -40,6 +40,16 @@ class Networks(ClusterTestCase):
             self.api.run_job("PATCH /3/instances/mover/interfaces/front", {"network": network, "antispoof": "ip"})
             self.assert_fields(*self.api.items("/3/instances/mover/interfaces"), network=network, ip=ip, antispoof="ip")
 
+    def test_too_many_former_addresses_need_a_reboot(self):
+        self.api.add_network("wide", "10.9.0.0/24")
+        self.api.create("restless", interfaces=[{"network": "wide"}])
+        change = lambda host: ("PATCH /3/instances/restless/interfaces/0", {"ip": f"10.9.0.{host}"})
+        for host in range(2, 34):
+            self.api.run_job(*change(host))
+        self.assert_refused(*change(34), 409)
+        self.api.run_job("POST /3/instances/restless/reboot")
+        self.api.run_job(*change(34))
+
     def test_rules_are_replaced_in_their_order(self):
         self.api.run_job("POST /3/firewall", {"name": "edge", "rules": [SSH]})
         for rules in [[NO_EXIT, SSH], []]:

@@ -394,7 +394,7 @@ fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Re
     display_port::plan_change(op, state, facts, &mut plan)?;
     links::assign_links(state, facts, &mut plan.new)?;
     devices::change_nics(op, state, facts, &mut plan)?;
-    devices::keep_former_addresses(&mut plan);
+    devices::keep_former_addresses(&mut plan)?;
     firewall::plan_changes(state, facts, &mut plan)?;
     // The new parameters are checked against the new settings.
     plan.new.settings = super::settings::with_changes(old.settings.clone(), op.settings.as_ref())?;

@@ -15,7 +15,7 @@ use crate::instance::checks::communication;
 use crate::instance::checks::nics::{NicBuilder, check_request, with_nic_context};
 use crate::steps::guest;
 use crate::steps::os_parameters::build_cloud_init;
-use crate::wrong_input;
+use crate::{wrong_input, wrong_state};
 
 /// How many former addresses an instance keeps: those of its start, and as many again. Without a
 /// limit, repeated changes of one guest could use up a pool.
@@ -169,14 +169,21 @@ pub(super) fn change_nics(
 
 /// Records the addresses that the guest may still use, and frees them if it is known to be stopped.
 /// Hotplug makes no difference: a guest gives a card the old address again, or does not release it.
-pub(super) fn keep_former_addresses(plan: &mut Plan) {
+pub(super) fn keep_former_addresses(plan: &mut Plan) -> Result<(), Fault> {
     let mut former = Vec::new();
     if plan.is_running || plan.old.admin_state == AdminState::Up {
         former.extend(plan.old.former_addresses.iter().copied().chain(plan.old.addresses()));
         former.retain(|address| plan.new.addresses().all(|current| current != *address));
-        former.truncate(FORMER_ADDRESSES_MAX);
+    }
+    if former.len() > FORMER_ADDRESSES_MAX {
+        return Err(wrong_state(format!(
+            "the guest may still use more than {FORMER_ADDRESSES_MAX} former addresses; run \
+             `gnt-instance reboot {}` before you change another",
+            plan.old.name
+        )));
     }
     plan.new.former_addresses = former;
+    Ok(())
 }
 
 fn addresses(instance: &Instance) -> impl Iterator<Item = IpAddr> {
