@@ -141,7 +141,7 @@ impl ReportOptions<'_> {
     /// Formats one finding.
     #[must_use]
     pub fn format_finding(&self, finding: &Finding) -> String {
-        let Finding { object, problem: Problem { code, is_error, text, fix }, .. } = finding;
+        let Finding { object, problem: Problem { code, is_error, text, fix, .. }, .. } = finding;
         let level = if *is_error { "ERROR" } else { "WARNING" };
         let kind = code.object_type().as_str();
         let text = if fix.is_empty() { text.clone() } else { format!("{text}; {fix}") };

@@ -107,13 +107,35 @@ pub struct Problem {
     pub text: String,
     /// How to fix the problem.
     pub fix: String,
+    /// The operation in `fix`, if a single one on the finding's object is enough.
+    pub remedy: Option<Remedy>,
+}
+
+/// An operation that a user interface can offer for a [`Problem`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Remedy {
+    StartInstance,
+    StopInstance,
+    FailOverInstance,
+    ActivateDisks,
+    /// Replaces the faulty replicas on their node.
+    ReplaceDisks,
+    /// Marks the node offline, and fails its instances over.
+    RecoverNode,
 }
 
 impl Problem {
     /// Creates an error.
     #[must_use]
     pub fn new(code: Code, text: String, fix: String) -> Self {
-        Self { code, is_error: true, text, fix }
+        Self { code, is_error: true, text, fix, remedy: None }
+    }
+
+    /// Names the operation that the advice recommends.
+    #[must_use]
+    pub fn with_remedy(self, remedy: impl Into<Option<Remedy>>) -> Self {
+        Self { remedy: remedy.into(), ..self }
     }
 
     /// Makes the problem an error if `is_error`, and otherwise a warning.

@@ -9,7 +9,7 @@ use gantry_model::config::{AdminState, Defaults, DetachedDisk, Disk, Instance, N
 use gantry_model::messages::is_merge_tag;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::tasks::TaskKind;
-use gantry_model::verify::{Code, DiskDefect, Problem};
+use gantry_model::verify::{Code, DiskDefect, Problem, Remedy};
 
 use super::{Findings, Scope};
 use crate::steps::policy::find_violations;
@@ -91,7 +91,8 @@ fn report_down(scope: &Scope<'_>, instance: &Instance, findings: &mut Findings) 
     let primary = scope.state.name_of_node(instance.primary);
     let text = format!("instance not running on its primary node {primary}");
     let fix = format!("run `gnt-instance startup {name}`");
-    findings.add_error(Code::InstanceDown, name, text, fix);
+    findings
+        .add(name, Problem::new(Code::InstanceDown, text, fix).with_remedy(Remedy::StartInstance));
 }
 
 fn check_detached_disks(scope: &Scope<'_>, findings: &mut Findings) {
@@ -125,7 +126,8 @@ fn check_guest(
     if condition.is_unexpectedly_up {
         let text = format!("a guest runs on {} that the cluster has not started", primary());
         let fix = format!("run `gnt-instance shutdown {name}`");
-        findings.add_error(Code::InstanceWrongNode, name, text, fix);
+        let problem = Problem::new(Code::InstanceWrongNode, text, fix);
+        findings.add(name, problem.with_remedy(Remedy::StopInstance));
     }
     for node in &condition.wrong_nodes {
         let text = format!("instance should not run on node {}", scope.state.name_of_node(*node));
@@ -144,17 +146,20 @@ fn check_running_guest(scope: &Scope<'_>, instance: &Instance, findings: &mut Fi
     let observed = &scope.evidence.observed;
     let node = observed.node(instance.primary).filter(|node| node.connected);
     let guest = node.and_then(|node| node.guests.get(&instance.uuid));
+    let needs_start = |text: &str, verb: &str| {
+        let fix = format!("run `gnt-instance startup {name}` to {verb} it");
+        Problem::new(Code::InstanceDown, text.to_owned(), fix)
+            .error_if(false)
+            .with_remedy(Remedy::StartInstance)
+    };
     if guest.is_some_and(|guest| guest.state == GuestState::Suspended) {
-        let text = "it is suspended to RAM".to_owned();
-        let fix = format!("run `gnt-instance startup {name}` to wake it");
-        findings.add_warning(Code::InstanceDown, name, text, fix);
+        findings.add(name, needs_start("it is suspended to RAM", "wake"));
     }
     let blocker = find_observed_blocker(scope.state, observed, instance);
     if guest.is_some_and(|guest| guest.state == GuestState::Paused)
         && blocker != Some(MigrationBlocker::Paused)
     {
-        let fix = format!("run `gnt-instance startup {name}` to resume it");
-        findings.add_warning(Code::InstanceDown, name, "it is paused".to_owned(), fix);
+        findings.add(name, needs_start("it is paused", "resume"));
     }
     let Some(blocker) = blocker else { return };
     let code = match blocker {
@@ -198,8 +203,15 @@ fn check_disk_problems(
         };
         let (problem, fix) = text.split_once("; ").unwrap_or((&text, ""));
         let text = format!("disk/{}: {problem}", disk.index);
-        findings
-            .add(name, Problem::new(Code::InstanceFaultyDisk, text, fix.into()).error_if(is_error));
+        let remedy = match trouble {
+            DiskProblem::Failed | DiskProblem::PeerFailed if disk.template().is_mirrored() => {
+                Some(Remedy::ReplaceDisks)
+            }
+            DiskProblem::Outdated { .. } => Some(Remedy::ActivateDisks),
+            _ => None,
+        };
+        let problem = Problem::new(Code::InstanceFaultyDisk, text, fix.into()).error_if(is_error);
+        findings.add(name, problem.with_remedy(remedy));
     }
     for Disk { index, size, .. } in instance.disks.iter().filter(|disk| disk.growth.is_some()) {
         let fix = format!("run `gnt-instance grow-disk --absolute {name} {index} {}`", size.0);
@@ -228,7 +240,8 @@ fn check_on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: 
         };
         let text = format!("instance lives on offline node {node_name}");
         let is_error = instance.admin_state == AdminState::Up;
-        findings.add(name, Problem::new(Code::InstanceBadNode, text, fix).error_if(is_error));
+        let problem = Problem::new(Code::InstanceBadNode, text, fix).error_if(is_error);
+        findings.add(name, problem.with_remedy(can_leave.then_some(Remedy::FailOverInstance)));
     } else if node.offline && is_online(instance.primary) {
         let text = format!("instance has offline secondary node {node_name}");
         findings.add_error(Code::InstanceBadNode, name, text, replace());
@@ -278,6 +291,7 @@ fn defect_problem(
                 )
             };
             Problem::new(Code::InstanceMissingDisk, format!("{} is missing", subject()), fix)
+                .with_remedy(disk.template().is_mirrored().then_some(Remedy::ReplaceDisks))
         }
         // A DRBD device keeps its configured size even if its backing volume is larger.
         DiskDefect::Size(size)
@@ -305,6 +319,7 @@ fn defect_problem(
             Code::InstanceFaultyDisk,
             format!("the status of {} is unknown: {reason}", subject()),
             format!("repair its storage, then run `gnt-instance activate-disks {name}`"),
-        ),
+        )
+        .with_remedy(Remedy::ActivateDisks),
     })
 }

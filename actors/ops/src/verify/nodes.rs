@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gantry_model::config::os::{OsDefinition, find_usable};
 use gantry_model::config::{Disk, Node};
 use gantry_model::names::NodeName;
-use gantry_model::verify::{Code, HealthReport, LockTest};
+use gantry_model::verify::{Code, HealthReport, LockTest, Problem, Remedy};
 use gantry_placement::cluster::PrepareError;
 
 use super::config::check_expiry;
@@ -54,14 +54,19 @@ fn check_connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     let failure =
         evidence.health_checks.get(&node.uuid).and_then(|record| record.result.as_ref().err());
     // A connected node may be running guests, so do not advise marking it offline.
-    let fix = if evidence.observed.node(node.uuid).is_some_and(|observed| observed.connected) {
-        "run `gantry doctor` there".to_owned()
-    } else {
-        format!("run `gantry doctor` there; if it is off, `gnt-node modify --offline yes {name}`")
+    let is_connected = evidence.observed.node(node.uuid).is_some_and(|observed| observed.connected);
+    let unreachable = |text| {
+        if is_connected {
+            return Problem::new(Code::NodeRpc, text, "run `gantry doctor` there".to_owned());
+        }
+        let fix = format!(
+            "run `gantry doctor` there; if it is off, `gnt-node modify --offline yes {name}`"
+        );
+        Problem::new(Code::NodeRpc, text, fix).with_remedy(Remedy::RecoverNode)
     };
     match failure {
         Some(ExaminationFailure { code: Code::NodeRpc, reason }) => {
-            findings.add_error(Code::NodeRpc, name, format!("it does not answer: {reason}"), fix);
+            findings.add(name, unreachable(format!("it does not answer: {reason}")));
         }
         Some(ExaminationFailure { code, reason }) => {
             findings.add_error(*code, name, reason.clone(), "run `gantry doctor` there".into());
@@ -72,14 +77,7 @@ fn check_connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
             let fix = "`gnt-cluster verify --live` waits for it".to_owned();
             findings.add_warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
         }
-        None => {
-            findings.add_error(
-                Code::NodeRpc,
-                name,
-                "it is not connected to the master".into(),
-                fix,
-            );
-        }
+        None => findings.add(name, unreachable("it is not connected to the master".into())),
     }
 }
 

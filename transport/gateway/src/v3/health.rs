@@ -1,25 +1,12 @@
 //! Shows the findings of `gnt-cluster verify`, with the requests that fix them.
 
 use gantry_api as api;
-use gantry_model::verify::{Code, Finding, ObjectType, Problem};
+use gantry_model::verify::{Code, Finding, ObjectType, Problem, Remedy};
 
 use crate::call::Call;
 use crate::response::ApiResult;
 use crate::v3::content::Json;
 use crate::v3::views;
-
-/// The commands in the advice of findings that a request can replace. One code has different advice
-/// in different situations, so the code alone does not tell.
-const COMMANDS: &[(&str, api::Remedy)] = &[
-    ("gnt-instance startup", api::Remedy::StartInstance),
-    ("gnt-instance shutdown", api::Remedy::StopInstance),
-    ("gnt-instance failover", api::Remedy::FailOverInstance),
-    ("gnt-instance activate-disks", api::Remedy::ActivateDisks),
-    ("gnt-instance activate-disks --wait-for-sync", api::Remedy::ActivateDisks),
-    ("gnt-instance replace-disks --on-primary", api::Remedy::ReplaceDisks),
-    ("gnt-instance replace-disks --on-secondary", api::Remedy::ReplaceDisks),
-    ("gnt-node modify --offline yes", api::Remedy::RecoverNode),
-];
 
 pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Health>> {
     let verdict = call.client.query_health(None).await?;
@@ -31,7 +18,7 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Health>> {
 
 fn to_finding(Finding { object, problem, since, cause }: Finding) -> api::Finding {
     api::Finding {
-        remedy: find_remedy(&object, &problem),
+        remedy: find_remedy(&problem),
         code: problem.code.as_str().to_owned(),
         severity: if problem.is_error { api::Severity::Error } else { api::Severity::Warning },
         object_type: match problem.code.object_type() {
@@ -49,18 +36,20 @@ fn to_finding(Finding { object, problem, since, cause }: Finding) -> api::Findin
     }
 }
 
-fn find_remedy(object: &str, problem: &Problem) -> Option<api::Remedy> {
-    match problem.code {
-        Code::InstanceBackup => Some(api::Remedy::CreateBackup),
-        Code::InstanceDrill => Some(api::Remedy::DrillBackup),
-        Code::RepositoryPrune => Some(api::Remedy::PruneRepository),
-        Code::NodeN1 => Some(api::Remedy::ProposeBalance),
-        _ => {
-            // Later commands depend on the first one for this object.
-            let mut commands = problem.fix.split('`').skip(1).step_by(2);
-            let first =
-                commands.find_map(|command| command.strip_suffix(object)?.strip_suffix(' '))?;
-            COMMANDS.iter().find(|(command, _)| *command == first).map(|(_, remedy)| *remedy)
-        }
-    }
+fn find_remedy(problem: &Problem) -> Option<api::Remedy> {
+    Some(match problem.code {
+        // All findings with one of these codes have the same remedy.
+        Code::InstanceBackup => api::Remedy::CreateBackup,
+        Code::InstanceDrill => api::Remedy::DrillBackup,
+        Code::RepositoryPrune => api::Remedy::PruneRepository,
+        Code::NodeN1 => api::Remedy::ProposeBalance,
+        _ => match problem.remedy? {
+            Remedy::StartInstance => api::Remedy::StartInstance,
+            Remedy::StopInstance => api::Remedy::StopInstance,
+            Remedy::FailOverInstance => api::Remedy::FailOverInstance,
+            Remedy::ActivateDisks => api::Remedy::ActivateDisks,
+            Remedy::ReplaceDisks => api::Remedy::ReplaceDisks,
+            Remedy::RecoverNode => api::Remedy::RecoverNode,
+        },
+    })
 }
