@@ -77,6 +77,12 @@ class Instances(ClusterTestCase):
             self.api.wait_for_job(job)
         self.assertEqual(self.api.column("/3/instances/both/disks", "size_mib"), [8, 8])
 
+    def test_the_history_of_a_first_setting_lists_no_defaults(self):
+        self.api.create("noted", start=False)
+        self.api.run_job("PATCH /3/instances/noted", {"notes": "mine"})
+        changes = self.api.items("/3/instances/noted/history")[0]["changes"]
+        self.assertEqual([change["field"] for change in changes], ["settings.notes"])
+
     def test_a_double_click_removes_only_one_disk(self):
         self.api.create_with_disk("clicked", start=False, disks=[{"size_mib": 4, "name": name} for name in "abc"])
         with self.api.paused_jobs():

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gantry_model::config::images::Image;
-use gantry_model::config::{Cluster, Instance, Network, Node, NodeGroup};
+use gantry_model::config::{Cluster, Instance, InstanceSettings, Network, Node, NodeGroup};
 use gantry_model::jobs::plan::{ChangedObject, PlannedChange};
 use gantry_model::params::REDACTED;
 use imbl::OrdMap;
@@ -43,6 +43,7 @@ impl ClusterState {
         compare_all(&self.nodes, &later.nodes, node_object, &mut changes)?;
         compare_all(&self.instances, &later.instances, instance_object, &mut changes)?;
         changes.iter_mut().for_each(redact);
+        changes.iter_mut().try_for_each(fill_in_default_settings)?;
         Ok(changes)
     }
 
@@ -75,6 +76,7 @@ impl ClusterState {
         compare_replaced(&change.instances, &self.instances, instance_object, &mut changes)?;
         changes.retain(|change| !BOOKKEEPING_FIELDS.contains(&change.field.as_str()));
         changes.iter_mut().for_each(redact);
+        changes.iter_mut().try_for_each(fill_in_default_settings)?;
         let mut details = Vec::new();
         for change in changes {
             split_into_details(change, &mut details);
@@ -140,6 +142,18 @@ fn split_into_details(change: PlannedChange, details: &mut Vec<PlannedChange>) {
     if keys.is_empty() {
         details.push(change);
     }
+}
+
+/// Default settings are not stored, so the first change would seem to set all of them.
+fn fill_in_default_settings(change: &mut PlannedChange) -> Result<(), serde_json::Error> {
+    if matches!(change.object, ChangedObject::Instance(_)) && change.field == "settings" {
+        for side in [&mut change.before, &mut change.after] {
+            if side.is_null() {
+                *side = serde_json::to_value(InstanceSettings::default())?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Redacts secret values. The fact that they differ stays visible.

@@ -220,9 +220,6 @@ pub(super) fn undo(subject: &mut Subject, change: &Value) {
         Some("name") => subject.name = text(before),
         // A project with the old name need not be the old project.
         Some("settings.project") => subject.project = None,
-        Some("settings") if before["project"] != change["after"]["project"] => {
-            subject.project = None;
-        }
         _ => {}
     }
 }

@@ -1,11 +1,9 @@
 //! Converts the cluster's types to those of the API.
 
 use gantry_api as api;
-use gantry_model::config::{CaptureMode, InstanceSettings};
+use gantry_model::config::CaptureMode;
 use gantry_model::jobs::locks::LockMode;
-use gantry_model::jobs::plan::{
-    ChangedObject, JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep,
-};
+use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
 use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::opcodes::{JobStatus, SubmittedJobs};
@@ -152,12 +150,6 @@ fn planned_step(step: PlannedStep) -> api::PlannedStep {
 }
 
 pub(super) fn change(planned: PlannedChange) -> api::Change {
-    let PlannedChange { object, field, mut before, mut after } = planned;
-    // Default settings are not stored, so the first change would seem to set all of them.
-    if matches!(object, ChangedObject::Instance(_)) && field == "settings" {
-        for side in [&mut before, &mut after].into_iter().filter(|side| side.is_null()) {
-            *side = serde_json::json!(InstanceSettings::default());
-        }
-    }
+    let PlannedChange { object, field, before, after } = planned;
     api::Change { object: object.to_string(), field, before, after }
 }
