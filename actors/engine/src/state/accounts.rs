@@ -99,6 +99,10 @@ impl ClusterState {
         };
         let Some(old) = before.networks.get(&network) else { return };
         let new_name = self.networks.get(&network).map(|new| new.name.clone());
+        // A new revision makes every gateway read all accounts again.
+        if new_name.as_ref() == Some(&old.name) {
+            return;
+        }
         for project in self.accounts_mut().projects.values_mut() {
             if project.networks.remove(&old.name) {
                 project.networks.extend(new_name.clone());
