@@ -125,13 +125,22 @@ impl Generators {
         let mut no_booleans = ReplaceBoolSchemas::default();
         no_booleans.skip_additional_properties = true;
         let no_defaults = RecursiveTransform(|schema: &mut Schema| drop(schema.remove("default")));
-        let mut settings =
-            SchemaSettings::draft2020_12().with_transform(no_booleans).with_transform(no_defaults);
+        let mut settings = SchemaSettings::draft2020_12()
+            .with_transform(no_booleans)
+            .with_transform(no_defaults)
+            .with_transform(RecursiveTransform(add_maximum));
         settings.definitions_path = SCHEMAS_PATH.into();
         Self {
             requests: settings.clone().for_deserialize().into_generator(),
             answers: settings.for_serialize().into_generator(),
         }
+    }
+}
+
+/// JSON Schema does not know the format `uint32`, so validators need its limit spelled out.
+fn add_maximum(schema: &mut Schema) {
+    if schema.get("format").is_some_and(|format| format == "uint32") {
+        schema.ensure_object().entry("maximum").or_insert(u32::MAX.into());
     }
 }
 
