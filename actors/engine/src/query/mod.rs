@@ -23,7 +23,6 @@ mod tags;
 
 pub use changed_rows::{TableSources, changed_rows};
 pub use filter::{CompareAs, CompiledFilter, FilterField};
-pub use gantry_model::query::nice_key;
 pub use instance::{
     InstanceProblems, console_info, disconnected_instances, down_instances, instance_problems,
     instance_status,

@@ -1,13 +1,13 @@
 //! OP_NODE_QUERY_STORAGE: lists the nodes' storage units and their free space.
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::query::nice_key;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeQueryStorage;
+use gantry_model::query::nice_key;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::storage_units::{StorageKind, StorageUnit};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::query::nice_key;
 use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
@@ -11,6 +10,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::NodeName;
+use gantry_model::query::nice_key;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 

@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::query::nice_key;
 use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::{Node, NodeChange};
 use gantry_model::deltas::ConfigDelta;
@@ -21,6 +20,7 @@ use gantry_model::jobs::steps::{STEPS_MAX, Step, StepAction, StepRecord, StepRes
 use gantry_model::names::NodeName;
 use gantry_model::oob::{OobAction, OobAnswer, PowerControl};
 use gantry_model::opcodes::{OOB_TIMEOUT_MAX, OobCommand, OobOutcome, OobReport};
+use gantry_model::query::nice_key;
 use gantry_model::rpc::calls::{CallWithAnswer, NodeOob};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;

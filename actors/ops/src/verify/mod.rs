@@ -20,13 +20,13 @@ mod tests;
 use std::collections::BTreeMap;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::query::nice_key;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, Instance, Node, NodeGroup};
 use gantry_model::errors::Fault;
 use gantry_model::ids::GroupUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction};
+use gantry_model::query::nice_key;
 use gantry_model::query::{Pattern, PatternError};
 use gantry_model::units::Millis;
 use gantry_model::verify::{Code, Finding, Problem, VerifyReportPart};

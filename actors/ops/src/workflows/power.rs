@@ -3,7 +3,6 @@
 //! A power-off switches no machine while a guest may run. A power-on continues after errors, so
 //! that one machine that fails to boot does not keep other guests down.
 
-use gantry_engine::query::nice_key;
 use gantry_engine::state::{ClusterState, WorkflowStep, WorkflowStop};
 use gantry_model::config::{AdminState, Instance, Node, StartOrder};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
@@ -14,6 +13,7 @@ use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
     ClusterSetParams, InstanceShutdown, InstanceStartup, OobCommand, OpCode, OpRequest,
 };
+use gantry_model::query::nice_key;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_model::workflows::{
     AbortMode, PowerDirection, PowerPreview, PowerProgress, PowerSpec, PowerStage, WorkflowProblem,
