@@ -1,5 +1,6 @@
 """Tests of the users and tokens in the cluster's log. One gateway changes them, and another one checks them."""
 
+import glob
 from datetime import datetime, timedelta
 
 from fixture import PASSWORD, ClusterTestCase, Gateway
@@ -59,6 +60,14 @@ class Accounts(ClusterTestCase):
         self.api.add_account("emil")
         token = self.api.change("POST /3/tokens", NEW_TOKEN | {"valid_days": 2}, user="emil")["token"]
         self.assertEqual(datetime.fromisoformat(token["expires"]) - datetime.fromisoformat(token["created"]), timedelta(days=2))
+
+    def test_a_token_ends_when_it_expires(self):
+        self.api.add_account("eva", "read")
+        tokens = [self.api.add_token("eva", "read", valid_days=days) for days in [1, 2]]
+        [faketime] = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+        tomorrow = Gateway(self.work, env={"LD_PRELOAD": faketime, "FAKETIME": "+25h", "DONT_FAKE_MONOTONIC": "1"})
+        self.addCleanup(tomorrow.stop)
+        self.assertEqual([tomorrow.call("GET /3/nodes", token=token).status for token in tokens], [401, 200])
 
     def test_a_token_cannot_get_further_credentials(self):
         self.api.add_account("fay", "write")

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import Provider from "oidc-provider";
 import { issuer, open, url } from "./browser.mjs";
+import { gantry } from "./cluster.mjs";
 
 function provider(issuer) {
   const redirect_uris = [`${url}/3/oidc/callback`];
@@ -16,7 +17,7 @@ function provider(issuer) {
     sub,
     email: `${sub.replace("unverified-", "")}@example.org`,
     email_verified: !sub.startsWith("unverified-"),
-    groups: sub === "bob" ? ["staff"] : [],
+    groups: { bob: ["staff"], dan: ["sellers"] }[sub] ?? [],
   });
   return new Provider(issuer, {
     clients: ["gantry", "other"].map(client),
@@ -121,6 +122,20 @@ test("a token has the rights of its user and groups", async (t) => {
   assert.equal(await status(page, bob), 200);
   assert.equal(await status(page, bob, "DELETE", "groups/none"), 403);
   assert.equal(await status(page, await token("eve")), 403);
+});
+
+test("a user and a group are members of a project until they are removed", async (t) => {
+  const page = await open(t);
+  gantry("project add sales");
+  for (const [user, account] of Object.entries({ cat: "cat@example.org", dan: "@sellers" })) {
+    gantry(`user add oidc:${account}`);
+    gantry(`project add-member sales oidc:${account} --role viewer`);
+    const issued = await token(user);
+    assert.equal(await status(page, issued, "GET", "projects/sales"), 200);
+    assert.equal(await status(page, issued), 403);
+    gantry(`project remove-member sales oidc:${account}`);
+    assert.equal(await status(page, issued, "GET", "projects/sales"), 403);
+  }
 });
 
 test("tokens of others are refused", async (t) => {
