@@ -100,4 +100,6 @@ test("task 26: schedule backups, and see their results", async (t) => {
   await visit(page, "backups/unmounted");
   await see(row(results, "archive"), /failed \d+ time/, SLOW);
   await examine(page, "repository-failing");
+  await visit(page, "backups");
+  await see(row(page, "unmounted"), "1 of 1 failing");
 });

@@ -41,6 +41,7 @@ const DETAILS: Column<Repository>[] = [
 
 const COLUMNS: Column<Repository>[] = [
   { title: "Repository", cell: ({ name }) => <a href={link("backups", name)}>{name}</a> },
+  { title: "Results", phone: "beside-name", cell: ({ name }) => <Summary repository={name} /> },
   ...DETAILS,
 ];
 
@@ -123,6 +124,25 @@ export function RepositoryPage({ name, instance }: { name: string; instance?: st
       )}
       <Catalog repository={name} instance={instance} />
     </>
+  );
+}
+
+function Summary({ repository }: { repository: string }) {
+  const results = useApi("list_backup_results", { path: { repository_name: repository } }).data
+    ?.items;
+  if (!results?.length) return null;
+  const nFailing = results.filter((result) => result.failure).length;
+  if (nFailing)
+    return (
+      <Badge tone="bad">
+        {nFailing} of {results.length} failing
+      </Badge>
+    );
+  const nDone = results.filter((result) => result.last_success).length;
+  return (
+    <Badge tone={nDone === results.length ? "good" : "plain"}>
+      {nDone} of {results.length} backed up
+    </Badge>
   );
 }
 
