@@ -72,9 +72,7 @@ function Controls({ instance }: { instance: Instance }) {
       {mayWrite && status === "node_down" && (
         <ActionButton action={recover(instance.node)} isMain />
       )}
-      {mayWrite && status === "node_offline" && (
-        <ActionButton action={failOver(name, instance)} isMain />
-      )}
+      {mayWrite && status === "node_offline" && <ActionButton action={failOver(name)} isMain />}
       {canStart && <ActionButton action={start(name)} isMain />}
       {canStop && <ActionButton action={stop(name)} />}
       {isRunning(instance) && (
@@ -93,7 +91,7 @@ function Controls({ instance }: { instance: Instance }) {
           canStop && forceOff(name),
           mayManage && canStart && !!instance.cdrom && startFromCd(name),
           mayWrite && hasNode && migrate(name, instance),
-          mayWrite && !instance.has_local_disks && failOver(name, instance),
+          mayWrite && !instance.has_local_disks && failOver(name),
           mayWrite && isMirrored && activateDisks(name),
           mayWrite && isMirrored && replaceDisks(name),
           mayWrite && clone(instance),

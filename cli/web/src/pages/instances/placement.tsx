@@ -1,5 +1,7 @@
 import { action } from "../../actions/action";
+import { useApi } from "../../api/queries";
 import type { Instance } from "../../api/types";
+import { Await } from "../../components/loading";
 import { optional, useTargetNodes } from "../../forms/options";
 import { type Targets, applyTo } from "./targets";
 
@@ -27,24 +29,28 @@ export function migrate(targets: Targets, instance?: Instance) {
   });
 }
 
-export const failOver = (name: string, instance?: Instance) =>
+export const failOver = (name: string) =>
   action("fail_over_instance", {
     ...applyTo(name, "Fail over"),
     warning: "A running guest is stopped, and boots again on the other node.",
-    Form: ({ Field }) => (
-      <>
-        <Field.Select
-          name="node"
-          label="Target node"
-          wide
-          options={optional(AUTOMATIC, useTargetNodes(instance?.node))}
-        />
-        <Field.Check
-          name="ignore_consistency"
-          label="Accept the loss of writes that the other replica has missed"
-        />
-      </>
-    ),
+    Form({ Field }) {
+      const instance = useApi("get_instance", { path: { instance_name: name } });
+      const nodes = optional(AUTOMATIC, useTargetNodes(instance.data?.node));
+      return (
+        <Await loaded={instance}>
+          {({ secondary_node }) =>
+            secondary_node ? (
+              <Field.Check
+                name="ignore_consistency"
+                label={`Accept the loss of writes that the replica on ${secondary_node} has missed`}
+              />
+            ) : (
+              <Field.Select name="node" label="Target node" wide options={nodes} />
+            )
+          }
+        </Await>
+      );
+    },
   });
 
 export const activateDisks = (name: string) =>
