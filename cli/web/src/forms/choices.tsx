@@ -54,10 +54,13 @@ export function Check(props: FieldProps) {
 }
 
 /** The value lists the options in the order in which they were checked. */
-export function Checks(props: FieldProps & { options: string[] | undefined }) {
+export function Checks(
+  props: FieldProps & { options: string[] | undefined; showsOrder?: boolean },
+) {
   const { value, setValue, notes } = useField<string[]>(props);
   const chosen = value ?? [];
   const options = [...new Set([...(props.options ?? []), ...chosen])];
+  const hasAll = chosen.length === options.length;
   const toggle = (option: string) =>
     setValue(
       chosen.includes(option) ? chosen.filter((other) => other !== option) : [...chosen, option],
@@ -78,10 +81,19 @@ export function Checks(props: FieldProps & { options: string[] | undefined }) {
             {option}
           </label>
         ))}
+        {options.length > 2 && (
+          <button
+            type="button"
+            onClick={() => setValue(hasAll ? [] : [...new Set([...chosen, ...options])])}
+          >
+            {hasAll ? "Select none" : "Select all"}
+          </button>
+        )}
         {!options.length && (
           <span className="quiet">{props.options ? "There are none." : "Loading…"}</span>
         )}
       </div>
+      {props.showsOrder && chosen.length > 1 && <small>First {chosen.join(", then ")}.</small>}
       {notes}
     </fieldset>
   );

@@ -9,7 +9,8 @@ test("a node's page says what its failure would do", async (t) => {
   await page.getByRole("meter", { name: "Memory" }).nth(2).waitFor();
   await examine(page, "nodes");
   await click(page, "Reboot nodes");
-  await page.getByLabel("node3.demo").waitFor();
+  await click(page, "Select all");
+  assert.equal(await page.getByRole("checkbox", { checked: true }).count(), 3);
   await examine(page, "form-reboot-nodes");
   await click(page, "Cancel");
 

@@ -70,7 +70,7 @@ function AdminForm({ Field, values, current }: FormProps<NewInterface> & { curre
         name="rule_sets"
         label="Firewall rule sets"
         options={useNames("list_rule_sets")}
-        hint={values.rule_sets?.join(", then ")}
+        showsOrder
       />
     </>
   );

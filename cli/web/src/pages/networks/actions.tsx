@@ -30,7 +30,7 @@ export const changeNetwork = (network: Network) =>
     path: { network_name: network.name },
     values: network,
     onlyChanges: true,
-    Form: ({ Field, values }) => (
+    Form: ({ Field }) => (
       <>
         <Field.Text name="gateway" label="IPv4 gateway" cleared="none" />
         <Field.Amount name="mtu" label="MTU" hint="0 leaves it to the guests." />
@@ -44,7 +44,7 @@ export const changeNetwork = (network: Network) =>
           name="rule_sets"
           label="Firewall rule sets"
           options={useNames("list_rule_sets")}
-          hint={values.rule_sets?.join(", then ")}
+          showsOrder
         />
       </>
     ),
