@@ -5,7 +5,9 @@ import type { Loaded } from "../api/queries";
 export const Problem = ({ text }: { text?: string | null }) =>
   text ? (
     <p className="problem" role="alert">
-      {text}
+      {text
+        .split(/`([^`]+)`/)
+        .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}
     </p>
   ) : null;
 

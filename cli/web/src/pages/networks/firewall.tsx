@@ -81,7 +81,7 @@ function Rules({ Field }: { Field: Fields<Path<RuleSetPatch>> }) {
           />
           <Field.Text name={`rules.${index}.protocol`} label="Protocol" placeholder="Any" />
           <Field.Text name={`rules.${index}.ports`} label="Ports" placeholder="Any" />
-          <Field.Text name={`rules.${index}.peer`} label="Peer subnet" placeholder="Any" />
+          <Field.Text name={`rules.${index}.peer`} label="Peer subnet" wide placeholder="Any" />
           <div className="controls wide">
             {index > 0 && (
               <button type="button" onClick={() => swap(index, index - 1)}>
