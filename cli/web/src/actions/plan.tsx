@@ -26,7 +26,7 @@ export const Plans = ({ plans }: { plans: Plan[] }) => (
 const Steps = ({ op }: { op: PlannedOp }) => (
   <>
     <ol className="steps">
-      {op.steps.map(({ name, node }, index) => (
+      {mergeParts(op.steps).map(({ name, node }, index) => (
         <li key={index}>
           {capitalize(name)}{" "}
           {node && !name.includes(node) && <span className="quiet">on {node}</span>}
@@ -43,3 +43,9 @@ const Steps = ({ op }: { op: PlannedOp }) => (
     </div>
   </>
 );
+
+/** Wiping a disk takes up to hundreds of steps, of which the first says enough. */
+function mergeParts(steps: PlannedOp["steps"]) {
+  const keys = steps.map(({ name, node }) => `${node} ${name.replace(/ from offset .*/, "")}`);
+  return steps.filter((_, index) => keys[index] !== keys[index - 1]);
+}
