@@ -63,7 +63,7 @@ test("task 11: recover from a dead node", async (t) => {
     await row(page, /node3.*does not answer/).waitFor(SLOW);
     await see(page, "node is down");
     await page
-      .getByRole("listitem")
+      .locator(".findings > li:first-child")
       .filter({ hasText: "ENODERPC" })
       .getByRole("button", { name: "Recover" })
       .waitFor();

@@ -12,7 +12,10 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Health>> {
     let verdict = call.client.query_health(None).await?;
     let all = verdict.parts.into_iter().flat_map(|part| part.findings);
     let mut findings = Vec::from_iter(all.map(to_finding));
-    findings.sort_by_key(|finding| finding.severity != api::Severity::Error);
+    // The problem of a node is often the cause of the others.
+    findings.sort_by_key(|finding| {
+        (finding.severity != api::Severity::Error, finding.object_type != api::ObjectType::Node)
+    });
     Ok(Json::new(&call, &api::Health { findings }))
 }
 
