@@ -15,6 +15,8 @@ use gantry_runtime::simulate;
 use gantry_storage::fake::{FakeLink, FakeStore};
 use gantry_tests::{CrashPlan, MachineNumber, SimCluster, ops, simulate_guest_writes};
 
+use super::shard;
+
 /// The master is also the target node of operations that need one.
 const MASTER: MachineNumber = MachineNumber(1);
 const PRIMARY: MachineNumber = MachineNumber(2);
@@ -122,12 +124,12 @@ impl Case {
 
     fn fail_at_every_effect(&self) {
         for victim in [MASTER, PRIMARY, SECONDARY] {
-            for at in self.find_effect_failpoints(victim) {
+            for at in shard::select(self.find_effect_failpoints(victim)) {
                 simulate(self.crash(victim, at, false));
                 simulate(self.crash(victim, at, true));
             }
         }
-        for at in 0..self.find_effect_failpoints(MASTER).len() {
+        for at in shard::select(0..self.find_effect_failpoints(MASTER).len()) {
             simulate(self.cut_link(at));
         }
     }

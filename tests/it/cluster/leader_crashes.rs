@@ -5,6 +5,7 @@ use gantry_runtime::simulate;
 use gantry_tests::{CrashPlan, MachineNumber};
 
 use super::scenario::{Operation, Scenario};
+use super::shard;
 
 const LEADER: MachineNumber = MachineNumber(1);
 
@@ -42,7 +43,7 @@ fn crash_at_every_failpoint(operation: Operation, primary: MachineNumber) {
     // The submission, a step (two entries) and the end are log entries. Each entry has two flushes,
     // and each flush has two failpoints.
     assert!(points.len() >= 14, "{operation:?} passes only {points:?}");
-    for at in 0..points.len() {
+    for at in shard::select(0..points.len()) {
         let reached = run(&scenario, Some(at));
         assert_eq!(reached, points[..=at], "the same seed passes the same points");
     }
@@ -84,7 +85,7 @@ fn crash_during_create_and_again_during_recovery() {
     let first = disk_created.expect("a disk is made");
     let recovery = run_with_second_crash(&scenario, first, None);
     assert!(recovery.len() >= 16, "{recovery:?}");
-    for at in 0..recovery.len() {
+    for at in shard::select(0..recovery.len()) {
         run_with_second_crash(&scenario, first, Some(at));
     }
 }

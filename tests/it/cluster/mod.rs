@@ -47,6 +47,7 @@ mod roles;
 mod scale;
 mod scenario;
 mod service_actors;
+mod shard;
 mod shutdown_timeout;
 mod sites;
 mod slow_disk;
