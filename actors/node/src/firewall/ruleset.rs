@@ -42,6 +42,9 @@ impl Ruleset {
                 inet.add_nic(nic);
             } else {
                 bridge.add_nic(nic);
+                if nic.firewall.checks_source() && !is_trunk(nic) {
+                    bridge.add_element("untagged", format!("\"{}\"", tap_name(nic)));
+                }
                 inet.add_element("ports", format!("\"{}\"", tap_name(nic)));
             }
         }
@@ -159,6 +162,10 @@ impl<'a> Table<'a> {
     }
 }
 
+fn is_trunk(nic: &Nic) -> bool {
+    nic.nicparams.vlan.as_ref().is_some_and(|vlans| vlans.contains(':'))
+}
+
 fn format_rule(rule: &Rule) -> String {
     let mut words = Vec::new();
     if let Some(peer) = rule.peer {
@@ -229,6 +236,16 @@ mod tests {
         let ruleset = Ruleset::new(NODE, &[nic(1, "bridged", json!({ "antispoof": "ip" }))]);
         assert!(ruleset.script.contains(r#""tap010101010101" . fe80::a800:ff:fe00:1"#));
         assert!(!ruleset.script.contains("ct state"), "{}", ruleset.script);
+    }
+
+    #[test]
+    fn only_a_trunk_may_send_vlan_tags() {
+        for (vlan, may_tag) in [("", false), ("100", false), (":100", true), (".10:100", true)] {
+            let mut nic = nic(1, "bridged", json!({ "antispoof": "mac" }));
+            nic.nicparams.vlan = Some(vlan.to_owned());
+            let script = Ruleset::new(NODE, [&nic]).script;
+            assert_eq!(script.contains("untagged { \"tap"), !may_tag, "{vlan:?}");
+        }
     }
 
     #[test]
