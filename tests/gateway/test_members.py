@@ -103,6 +103,14 @@ class Members(ClusterTestCase):
         self.assertEqual(self.api.items("/3/instances/heir/backups", user="ann"), [])
         self.assert_refused("POST /3/instances/heir/restore", {"backup": backup}, 400, "/backup", user="ann")
 
+    def test_the_texts_of_a_member_do_not_control_a_terminal(self):
+        self.run_job("POST /3/instances", NEW | {"name": "red", "start": False})
+        job = self.run_job("PATCH /3/instances/red?reason=%1b%5b31m", {"os_parameters": {"user-data": "#\x1b[31m\x9b31m"}})["id"]
+        for command in ["instance info red", "instance list -o osparams red", "history red",
+                        f"job info {job}", f"job watch {job}", f"job list -o ops,opresult,oplog {job}"]:
+            with self.subTest(command):
+                self.assertNotRegex(self.gantry(*command.split()), "[\x1b\x9b]")
+
     def test_a_waiting_job_fails_if_its_user_leaves_the_project(self):
         self.api.add_account("leaver", shop="manager")
         with self.api.paused_jobs():

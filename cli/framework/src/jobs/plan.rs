@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::output::escape::escape_controls;
 
 /// Asks for the plan of each job and prints it. Nothing is submitted.
 ///
@@ -111,6 +112,6 @@ pub fn change_line(change: &PlannedChange) -> String {
     match (before, after) {
         (Value::Null, _) if field.is_empty() => format!("{object} is added"),
         (_, Value::Null) if field.is_empty() => format!("{object} is removed"),
-        _ => format!("{object}: {field}: {before} -> {after}"),
+        _ => escape_controls(&format!("{object}: {field}: {before} -> {after}")),
     }
 }

@@ -12,6 +12,7 @@ use gantry_model::units::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
+use super::escape::escape_controls;
 use super::roman::to_roman;
 use super::time::format_time;
 
@@ -124,9 +125,9 @@ fn roman_text(text: String) -> String {
     text.parse().ok().and_then(to_roman).unwrap_or(text)
 }
 
-/// Escapes newlines, which a YAML parser would read as structure.
+/// A YAML parser would read an unescaped newline as structure.
 fn write_leaf(out: &mut String, text: &str) {
-    out.push_str(&text.replace('\n', "\\n"));
+    out.push_str(&escape_controls(text));
     out.push('\n');
 }
 
