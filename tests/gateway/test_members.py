@@ -1,6 +1,6 @@
 """Tests what the members of a project can do, and that they cannot get out of it."""
 
-from fixture import ClusterTestCase
+from fixture import ClusterTestCase, events
 
 NEW = {"name": "new", "project": "shop", "memory_mib": 32, "os": "image:base", "disks": [{"size_mib": 4}]}
 
@@ -110,6 +110,15 @@ class Members(ClusterTestCase):
                         f"job info {job}", f"job watch {job}", f"job list -o ops,opresult,oplog {job}"]:
             with self.subTest(command):
                 self.assertNotRegex(self.gantry(*command.split()), "[\x1b\x9b]")
+
+    def test_a_new_user_with_an_old_name_cannot_replay_the_old_jobs(self):
+        self.api.add_account("namesake", hidden="manager")
+        old = self.api.run_job("PATCH /3/instances/hidden-db", {"notes": "old"}, user="namesake")["id"]
+        self.api.change("DELETE /3/users/namesake")
+        self.api.add_account("namesake", shop="manager")
+        new = self.api.run_job("PATCH /3/instances/own", {"notes": "new"}, user="namesake")["id"]
+        with self.api.open(f"GET /3/events?after=0.{old - 1}", user="namesake") as stream:
+            self.assertEqual(next(data["id"] for kind, data, _ in events(stream) if kind == "job"), new)
 
     def test_a_waiting_job_fails_if_its_user_leaves_the_project(self):
         self.api.add_account("leaver", shop="manager")

@@ -53,7 +53,7 @@ pub fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
         EventKind::Guest { instance, node, cause, signal } => {
             vec![format!("{at} guest {instance}: {}", describe_guest_event(*cause, *signal, node))]
         }
-        EventKind::Job { author, status, error } => {
+        EventKind::Job { author, status, error, .. } => {
             let word = if *status == JobStatus::Queued { "submitted" } else { status.as_str() };
             let error = error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
             vec![format!("{at} {author}: {word}{error}")]

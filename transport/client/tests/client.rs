@@ -305,7 +305,13 @@ async fn a_canceled_operation_is_an_error_that_names_its_job() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_reports_missed_events_and_continues() {
     let cursor = |position| EventCursor { position, ..EventCursor::default() };
-    let what = EventKind::Job { author: Author::default(), status: JobStatus::Queued, error: None };
+    let what = EventKind::Job {
+        author: Author::default(),
+        status: JobStatus::Queued,
+        error: None,
+        received: Default::default(),
+        project: None,
+    };
     let event = Event { at: Timestamp(1), what };
     let batch = |position, events, is_truncated| {
         let batch = EventBatch { events, is_truncated, cursor: cursor(position) };

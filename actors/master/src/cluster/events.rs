@@ -190,7 +190,14 @@ fn job_events(state: &ClusterState, after: &EventCursor) -> Vec<Event> {
     let event = |job: &JobRecord, at, status| {
         let fault = job.ops.iter().find_map(|op| op.fault.as_ref());
         let error = fault.filter(|_| status == JobStatus::Error).map(Fault::one_line);
-        Event { at, what: EventKind::Job { author: author_of(job), status, error } }
+        let what = EventKind::Job {
+            author: author_of(job),
+            status,
+            error,
+            received: job.received,
+            project: job.project(),
+        };
+        Event { at, what }
     };
     let first = JobId(after.last_job.0.saturating_add(1));
     let new = || state.jobs.range(first..).map(|(_, job)| job);

@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 use crate::errors::{Fault, FaultCode};
 use crate::ids::{JobAttempt, JobId};
 use crate::jobs::steps::{PlanRecord, StepAction, StepRecord};
+use crate::messages::TENANT_SOURCE;
+use crate::names::ProjectName;
 use crate::opcodes::{JobStatus, OpRequest};
 use crate::rpc::progress::{Activity, Progress};
 use crate::units::Timestamp;
@@ -242,6 +244,13 @@ impl JobRecord {
     #[must_use]
     pub fn log_serial(&self) -> u64 {
         self.ops.iter().flat_map(|op| &op.log).map(|line| line.serial).max().unwrap_or_default()
+    }
+
+    /// The project in which a member has submitted the job.
+    #[must_use]
+    pub fn project(&self) -> Option<ProjectName> {
+        let trail = &self.ops.first()?.input.common.reason;
+        trail.iter().find(|entry| entry.source == TENANT_SOURCE)?.text.parse().ok()
     }
 
     /// The summaries of the job's opcodes, as shown in job lists.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::errors::Fault;
 use crate::ids::{JobId, Revision};
 use crate::jobs::plan::PlannedChange;
+use crate::names::ProjectName;
 use crate::opcodes::JobStatus;
 use crate::transitions::TransitionCause;
 use crate::units::Timestamp;
@@ -65,7 +66,14 @@ pub enum EventKind {
     /// A guest has started, stopped or died.
     Guest { instance: String, node: String, cause: TransitionCause, signal: Option<i32> },
     /// A job was submitted (`queued`), or has ended.
-    Job { author: Author, status: JobStatus, error: Option<String> },
+    Job {
+        author: Author,
+        status: JobStatus,
+        error: Option<String>,
+        received: Timestamp,
+        /// Set if a member of this project has submitted it.
+        project: Option<ProjectName>,
+    },
 }
 
 /// Asks for the latest changes of the configuration and of guests.

@@ -20,9 +20,10 @@ use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
+use super::jobs::Origin;
 use super::views;
 use crate::auth::rights::{Right, Subject};
-use crate::auth::{Caller, Credential, RECHECK_INTERVAL};
+use crate::auth::{Caller, RECHECK_INTERVAL};
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::tables::{self, equals, ignore_unknown_names, text};
@@ -54,7 +55,7 @@ pub(super) fn format_frame(kind: &str, data: &Value) -> String {
 /// Who may see an event, in addition to users with cluster-wide read access.
 enum Audience {
     Nobody,
-    Author(String),
+    Job(Origin),
     /// Users with rights on this instance.
     Instance(Subject),
     /// Like `Instance`, for a change that may have given the instance a new owner.
@@ -154,7 +155,7 @@ fn to_api_events(event: Event) -> Vec<(&'static str, Value)> {
     let Event { at, what } = event;
     let time = views::time(at);
     match what {
-        EventKind::Job { author, status, error } => {
+        EventKind::Job { author, status, error, .. } => {
             let event = api::JobEvent {
                 time,
                 id: author.job.map(|job| job.0),
@@ -243,6 +244,7 @@ fn audience_of(after: Subject, event: &Value) -> Audience {
 
 async fn build_batch(client: &Client, master_batch: EventBatch) -> ApiResult<Batch> {
     let EventBatch { events, is_truncated, cursor } = master_batch;
+    let jobs = events.iter().filter_map(Origin::of_event).collect();
     let api_events = Vec::from_iter(events.into_iter().flat_map(to_api_events));
     let instances = api_events.iter().filter(|(kind, _)| *kind == "instance");
     let names = Vec::from_iter(BTreeSet::from_iter(instances.map(|(_, data)| text(&data["name"]))));
@@ -274,7 +276,7 @@ async fn build_batch(client: &Client, master_batch: EventBatch) -> ApiResult<Bat
     let items = is_truncated
         .then_some(gap)
         .into_iter()
-        .chain(assign_audiences(api_events, later, subjects))
+        .chain(assign_audiences(api_events, later, subjects, &jobs))
         .collect();
     Ok(Batch { items, cursor })
 }
@@ -285,12 +287,16 @@ fn assign_audiences(
     events: Vec<(&'static str, Value)>,
     later: Vec<(&'static str, Value)>,
     mut subjects: BTreeMap<String, Subject>,
+    jobs: &BTreeMap<JobId, Origin>,
 ) -> Vec<Item> {
     let n_later = later.len();
     let item = |(kind, data): (&'static str, Value)| {
         let name = text(&data["name"]);
         let audience = match kind {
-            "job" => Audience::Author(text(&data["user"])),
+            "job" => {
+                let origin = data["id"].as_u64().and_then(|id| jobs.get(&JobId(id)));
+                origin.cloned().map_or(Audience::Nobody, Audience::Job)
+            }
             // For a removed instance, only the name is known.
             "instance" => {
                 let known = subjects.get(&name).cloned();
@@ -396,9 +402,6 @@ struct EventStream {
 impl EventStream {
     fn render<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Bytes {
         let rights = &self.caller.rights;
-        let author = self.caller.author();
-        // Its user may have jobs outside of its scope.
-        let is_token = matches!(self.caller.credential, Credential::Token(_));
         let may_read = |subject| rights.level_for(subject) >= Some(Right::Read);
         let visible_frame = |item: &'a Item| {
             let is_selected =
@@ -406,7 +409,7 @@ impl EventStream {
             let is_visible = match &item.audience {
                 Audience::Everybody => true,
                 _ if !is_selected || rights.has(Right::Read) => is_selected,
-                Audience::Author(user) => *user == author && !is_token,
+                Audience::Job(origin) => origin.is_visible_to(&self.caller),
                 Audience::Instance(subject) => may_read(subject),
                 Audience::OwnerChange(handover) if may_read(&handover.before) => {
                     may_read(&handover.after)
@@ -540,7 +543,8 @@ mod tests {
         };
         let now = Subject { name: "db".into(), tags: vec!["ann".into()], ..Subject::default() };
         let subjects = BTreeMap::from([("db".to_owned(), now)]);
-        let items = assign_audiences(vec![tags(&["bob"])], vec![tags(&[])], subjects);
+        let items =
+            assign_audiences(vec![tags(&["bob"])], vec![tags(&[])], subjects, &BTreeMap::new());
         let [Item { audience: Audience::Instance(then), .. }] = &items[..] else { panic!() };
         assert_eq!(then.tags, [""; 0]);
     }

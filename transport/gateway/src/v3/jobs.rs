@@ -9,7 +9,7 @@ use bytes::Bytes;
 use gantry_api as api;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
-use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::messages::{Event, EventKind, TENANT_SOURCE, USER_SOURCE};
 use gantry_model::names::ProjectName;
 use gantry_model::opcodes::OpRequest;
 use gantry_model::query::Resource;
@@ -41,7 +41,7 @@ pub(super) fn user_of(job: &JobRecord) -> Option<&str> {
 
 /// What decides who may see a job.
 #[derive(Clone)]
-struct Origin {
+pub(super) struct Origin {
     user: Option<String>,
     /// Set if the user has submitted it as a member.
     project: Option<ProjectName>,
@@ -50,13 +50,17 @@ struct Origin {
 
 impl Origin {
     fn of_record(job: &JobRecord) -> Self {
-        let mut trail = job.ops.iter().take(1).flat_map(|op| &op.input.common.reason);
-        let project = trail.find(|entry| entry.source == TENANT_SOURCE);
         Self {
             user: user_of(job).map(str::to_owned),
-            project: project.and_then(|entry| entry.text.parse().ok()),
+            project: job.project(),
             received: job.received,
         }
+    }
+
+    pub(super) fn of_event(event: &Event) -> Option<(JobId, Self)> {
+        let EventKind::Job { author, received, project, .. } = &event.what else { return None };
+        let user = Some(author.user.clone());
+        Some((author.job?, Self { user, project: project.clone(), received: *received }))
     }
 
     fn of_row(row: &Value) -> Self {
@@ -67,7 +71,7 @@ impl Origin {
         }
     }
 
-    fn is_visible_to(&self, caller: &Caller) -> bool {
+    pub(super) fn is_visible_to(&self, caller: &Caller) -> bool {
         match &self.project {
             _ if caller.rights.has(Right::Read) => true,
             Some(project) => {
