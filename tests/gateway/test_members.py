@@ -120,6 +120,17 @@ class Members(ClusterTestCase):
         with self.api.open(f"GET /3/events?after=0.{old - 1}", user="namesake") as stream:
             self.assertEqual(next(data["id"] for kind, data, _ in events(stream) if kind == "job"), new)
 
+    def leave_foreign_backup(self, name):
+        self.api.create_with_disk(name, project="hidden", os="image:hidden-os", start=False)
+        self.api.run_job(f"POST /3/instances/{name}/backups")
+        self.api.run_job(f"DELETE /3/instances/{name}")
+
+    def test_a_rename_does_not_show_the_backups_of_the_new_name(self):
+        self.run_job("POST /3/instances", NEW | {"name": "elder", "start": False})
+        self.leave_foreign_backup("younger")
+        self.api.run_job("POST /3/instances/elder/rename", {"name": "younger"})
+        self.assertEqual(self.api.items("/3/instances/younger/backups", user="ann"), [])
+
     def test_a_waiting_job_fails_if_its_user_leaves_the_project(self):
         self.api.add_account("leaver", shop="manager")
         with self.api.paused_jobs():

@@ -459,6 +459,8 @@ impl OpenRepository {
             match self.read::<Header>(&entry.name()) {
                 Ok(header) => {
                     info.instance = Some(header.instance);
+                    info.instance_uuid = header.config.instance_uuid();
+                    info.project = header.config.project();
                     info.capture = Some(header.capture);
                     info.is_damaged = self.is_damaged(entry)?;
                     info.disk_bytes = header.disks.iter().map(|disk| disk.bytes).sum();

@@ -92,6 +92,10 @@ pub struct Backup {
     pub repository: String,
     /// It need not exist any more. It is null if the backup is unreadable.
     pub instance: Option<String>,
+    /// Tells instances apart that have had the same name. It is null if the backup is unreadable.
+    pub instance_uuid: Option<uuid::Uuid>,
+    /// The project that the instance was in.
+    pub project: Option<String>,
     pub created: Time,
     pub consistency: Option<Consistency>,
     pub disk_bytes: u64,

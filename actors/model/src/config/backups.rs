@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::CaptureMode;
 use crate::config::drills::DrillPolicy;
-use crate::names::{InstanceName, RepositoryName, SecretName};
+use crate::ids::InstanceUuid;
+use crate::names::{InstanceName, ProjectName, RepositoryName, SecretName};
 use crate::params::{PrivateParams, SecretParams};
 use crate::schedule::{Schedule, ScheduleError, TimeZoneName, UnknownTimeZone};
 use crate::units::{MiB, Timestamp};
@@ -318,6 +319,10 @@ pub struct BackupInfo {
     pub id: BackupId,
     /// `None` if it is unknown, because the backup is damaged.
     pub instance: Option<InstanceName>,
+    /// `None` if the backup is damaged.
+    pub instance_uuid: Option<InstanceUuid>,
+    /// The project that the instance was in.
+    pub project: Option<ProjectName>,
     /// What the guest was doing; `None` if the backup is damaged.
     pub capture: Option<CaptureMode>,
     /// Identifies the instance even if its name was reused. Retention applies to each series.
@@ -344,6 +349,8 @@ impl BackupInfo {
         Self {
             id,
             instance,
+            instance_uuid: None,
+            project: None,
             capture,
             series: 0,
             n_backups,

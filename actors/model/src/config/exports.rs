@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ids::InstanceUuid;
+use crate::names::ProjectName;
 use crate::params::PrivateParams;
 
 /// Maximum size of a `config.ini`. With the maximum number of disks and NICs, it has 6 KiB.
@@ -45,6 +47,9 @@ pub const OS_LABEL_KEY: &str = "os_label";
 
 /// The key in [`section::MACHINE`] with the instance's name before an OVF conversion changed it.
 pub const ORIGINAL_NAME_KEY: &str = "original_name";
+
+/// The key in [`section::EXPORT`] with the instance's UUID.
+pub const INSTANCE_UUID_KEY: &str = "instance_uuid";
 
 /// The OS name in an export of raw disks. Without an OS name, Ganeti reports success and leaves the
 /// disks empty.
@@ -98,6 +103,18 @@ pub struct ConfigSyntaxError {
 }
 
 impl ExportConfig {
+    /// Tells instances apart that have had the same name. Ganeti's exports do not have it.
+    #[must_use]
+    pub fn instance_uuid(&self) -> Option<InstanceUuid> {
+        self.get(section::EXPORT, INSTANCE_UUID_KEY)?.parse().ok()
+    }
+
+    /// The project that the instance was in.
+    #[must_use]
+    pub fn project(&self) -> Option<ProjectName> {
+        self.get(section::SETTINGS, "project")?.parse().ok()
+    }
+
     /// Parses the output of Python's `configparser`. No INI library is used, because they alter
     /// some values, such as scripts with comments or passwords that end with a space.
     ///

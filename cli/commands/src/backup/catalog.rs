@@ -47,6 +47,9 @@ const COLUMNS: &[Column<BackupInfo>] = &[
     column!("instance", "Instance", Text, |backup| {
         Cell::Value(json!(backup.instance.as_ref().map_or("?", |name| name.as_str())))
     }),
+    column!("project", "Project", Text, |backup| {
+        Cell::Value(json!(backup.project.as_ref().map_or("-", |name| name.as_str())))
+    }),
     column!("id", "ID", Text, |backup| Cell::Value(json!(backup.id.to_string()))),
     column!("time", "Time", Timestamp, |backup| Cell::Value(json!(backup.id.0))),
     column!("guest", "Guest", Text, |backup| {

@@ -14,6 +14,7 @@ use gantry_model::query::Resource;
 use gantry_model::units::Timestamp;
 use hyper::StatusCode;
 use serde::Deserialize;
+use uuid::Uuid;
 
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
@@ -26,6 +27,7 @@ use crate::v3::views;
 #[derive(Deserialize)]
 struct Identity {
     name: InstanceName,
+    uuid: Uuid,
     ctime: Timestamp,
 }
 
@@ -50,6 +52,8 @@ async fn read_catalog(
         id: row.id.to_string(),
         repository: repository.to_string(),
         instance: row.instance.map(String::from),
+        instance_uuid: row.instance_uuid.map(|uuid| uuid.0),
+        project: row.project.map(|name| name.to_string()),
         created: api::Time::from_micros(row.id.0),
         consistency: row.capture.map(views::consistency),
         disk_bytes: row.disk_bytes,
@@ -70,8 +74,11 @@ pub(crate) async fn of_instance(call: Call) -> ApiResult<Json<api::InstanceBacku
             Err(_) => unreadable_repositories.push(repository.name.to_string()),
         }
     }
-    // Older ones belong to an earlier instance with this name, and perhaps to other people.
-    items.retain(|backup| backup.created >= views::time(instance.ctime));
+    // Others belong to an earlier instance with this name, and perhaps to other people.
+    items.retain(|backup| match backup.instance_uuid {
+        Some(uuid) => uuid == instance.uuid,
+        None => backup.created >= views::time(instance.ctime),
+    });
     items.sort_by_key(|backup| Reverse(backup.created));
     Ok(Json::new(&call, &api::InstanceBackups { items, unreadable_repositories }))
 }

@@ -9,7 +9,9 @@ use gantry_model::config::disks::DiskKind;
 use gantry_model::config::exports::section::{
     BACKEND, EXPORT, HYPERVISOR, HYPERVISOR_DEFAULTS, INSTANCE, OS, SETTINGS,
 };
-use gantry_model::config::exports::{ExportConfig, FoundExport, OS_LABEL_KEY, RAW_OS};
+use gantry_model::config::exports::{
+    ExportConfig, FoundExport, INSTANCE_UUID_KEY, OS_LABEL_KEY, RAW_OS,
+};
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::{
@@ -55,6 +57,7 @@ pub(crate) fn build_config(
     config.set(EXPORT, "timestamp", now.0 / 1_000_000);
     config.set(EXPORT, "id", now.0);
     config.set(EXPORT, "source", instance.primary);
+    config.set(EXPORT, INSTANCE_UUID_KEY, instance.uuid);
     config.set(EXPORT, "compression", "none");
     config.set(EXPORT, OS, RAW_OS);
     let is_raw = contents.raw || instance.os.is_empty() || image_name_of(&instance.os).is_some();

@@ -170,6 +170,7 @@ function Catalog({ repository, instance }: { repository: string; instance?: stri
         "unreadable"
       ),
   };
+  const project: Column<Backup> = { title: "Project", value: (row) => row.project };
   const controls = (backup: Backup) => (
     <>
       {backup.instance && <AdminButton action={restoreAsNew(backup.instance, backup)} />}
@@ -191,7 +192,7 @@ function Catalog({ repository, instance }: { repository: string; instance?: stri
           <Table
             name="Backups"
             rows={items}
-            columns={instance ? BACKUP_COLUMNS : [owner, ...BACKUP_COLUMNS]}
+            columns={instance ? BACKUP_COLUMNS : [owner, project, ...BACKUP_COLUMNS]}
             controls={controls}
           />
         )}
