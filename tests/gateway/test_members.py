@@ -131,6 +131,15 @@ class Members(ClusterTestCase):
         self.api.run_job("POST /3/instances/elder/rename", {"name": "younger"})
         self.assertEqual(self.api.items("/3/instances/younger/backups", user="ann"), [])
 
+    def test_a_restore_into_another_project_needs_the_id_of_the_backup(self):
+        self.leave_foreign_backup("stray")
+        restore = ["backup", "restore", "-t", "sharedfile", "--project", "shop", "stray"]
+        self.gantry(*restore, codes=[1])
+        backup, project = self.gantry("backup", "catalog", "--no-headers", "-o", "id,project", "stray").split()
+        self.assertEqual(project, "hidden")
+        self.gantry(*restore, "--backup", backup)
+        self.api.run_job("DELETE /3/instances/stray")
+
     def test_a_waiting_job_fails_if_its_user_leaves_the_project(self):
         self.api.add_account("leaver", shop="manager")
         with self.api.paused_jobs():

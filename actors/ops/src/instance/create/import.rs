@@ -4,6 +4,7 @@
 //! then checked and placed like any other creation.
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
+use gantry_model::config::InstanceSettings;
 use gantry_model::config::backups::{BackupId, Repository};
 use gantry_model::config::exports::{FoundExport, HANDSHAKE_KEYS};
 use gantry_model::config::os::OsScript;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Plan, disks, kept_locks, live};
 use crate::instance::checks::nics::all_addresses_lock;
+use crate::instance::settings::with_changes;
 use crate::node::listing::{QueriedNodes, find_online};
 use crate::repository::{RepositoryTask, parse_backup_id};
 use crate::steps::disk_sizes::reads_as_zeros;
@@ -197,6 +199,24 @@ fn find_export<'a>(
     }
 }
 
+/// Members choose names freely, so the latest backup with a name may be another project's.
+fn check_same_project(op: &InstanceCreate, found: &FoundExport) -> Result<(), Fault> {
+    if op.mode != CreateMode::Restore || op.backup.is_some() {
+        return Ok(());
+    }
+    let requested = with_changes(InstanceSettings::default(), op.settings.as_ref())?.project;
+    match requested {
+        Some(project) if found.config.project().as_ref() != Some(&project) => {
+            Err(wrong_input(format!(
+                "the latest backup of {name} was not made in project {project}; choose one with \
+             --backup from `gantry backup catalog -o +project {name}`",
+                name = path(op)
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn unmanaged_addresses(nic: &NicRequest) -> impl Iterator<Item = (NetworkUuid, Address)> {
     let is_unmanaged = nic.requested_network().is_none();
     nic.requested_addresses().filter(move |_| is_unmanaged).map(|ip| (NO_NETWORK, Address(ip)))
@@ -266,6 +286,7 @@ pub(super) fn complete_opcode(
         return Err(Fault::new(FaultCode::AlreadyExists, text));
     }
     let (source, found) = find_export(op, state, facts)?;
+    check_same_project(op, found)?;
     let mut filled = config::complete_import(op, found, guest::cluster(state)?)?;
     super::check_values(&filled.op)?;
     filled.warnings.extend(replace_used_addresses(op, &mut filled.op.nics, state)?);
