@@ -140,6 +140,19 @@ class Members(ClusterTestCase):
         self.gantry(*restore, "--backup", backup)
         self.api.run_job("DELETE /3/instances/stray")
 
+    def test_taking_a_name_does_not_replace_the_export_of_another_project(self):
+        export = lambda node, **options: self.gantry("backup", "export", "-n", node, "exported", **options)
+        self.run_job("POST /3/instances", NEW | {"name": "exported", "start": False})
+        export("node1")
+        self.api.run_job("PATCH /3/instances/exported", {"project": "hidden"})
+        export("node1")
+        self.api.run_job("DELETE /3/instances/exported")
+        self.run_job("POST /3/instances", NEW | {"name": "exported", "start": False})
+        for node in ["node1", "node2"]:
+            export(node, codes=[1])
+        self.gantry("backup", "remove", "exported")
+        export("node2")
+
     def test_a_waiting_job_fails_if_its_user_leaves_the_project(self):
         self.api.add_account("leaver", shop="manager")
         with self.api.paused_jobs():

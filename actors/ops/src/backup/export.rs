@@ -184,6 +184,31 @@ fn check_exportable(instance: &Instance, target: &Node) -> Result<(), Fault> {
     check_readable(instance)
 }
 
+/// An export replaces those with the same name. A member who takes the name of a removed instance
+/// must not destroy its last copy that way.
+fn check_replaceable(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Result<(), Fault> {
+    let name = &instance.name;
+    let query = TypedQuery::export(name.as_str());
+    let (answers, _) = QueriedNodes::select(&[], state)?.answers(facts, &query);
+    for (node, export) in answers {
+        if let Some(export) = export
+            && export.config.instance_uuid() != Some(instance.uuid)
+            && export.config.project() != instance.settings.project
+        {
+            return Err(wrong_state(format!(
+                "node {} has the export of an earlier instance {name}, whose project differs; \
+                 move {} away, or run `gnt-backup remove {name}`",
+                node.name, export.path
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Checks that the disks hold data and that no operation on them is unfinished.
 pub(super) fn check_readable(instance: &Instance) -> Result<(), Fault> {
     check_writable(instance).and(check_intact(instance))
@@ -231,6 +256,8 @@ impl LogicalUnit for BackupExport {
         let mut queries = guest::all_guest_queries(state, instance)?;
         let node = instance.primary;
         queries.extend(QueriedNodes::select(&[], state)?.queries(&FactQuery::Exports));
+        let old_export = TypedQuery::export(instance.name.as_str());
+        queries.extend(QueriedNodes::select(&[], state)?.queries(old_export.query()));
         queries.extend(Replicas::for_node(instance, node).queries());
         queries.extend(disk_sizes::queries(instance));
         queries.extend(runs_script(self, instance).then_some((node, FactQuery::OsDefinitions)));
@@ -251,6 +278,7 @@ impl LogicalUnit for BackupExport {
         let target = find_online(state, &self.target_node)?;
         check_exportable(instance, target)?;
         require_answer(facts, target, &TypedQuery::exports())?;
+        check_replaceable(state, facts, instance)?;
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let report = guest::reported_guest(facts, instance, node)?;
         let runs = report.is_some_and(|report| !report.state.has_ended());
