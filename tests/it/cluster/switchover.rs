@@ -148,3 +148,24 @@ fn the_job_warns_of_a_guest_that_dies_right_after_the_signal() {
         );
     });
 }
+
+#[test]
+fn the_target_still_expects_the_guest_after_the_master_has_resent_its_call() {
+    simulate(async {
+        let cluster = with_diskless_web1().await;
+        let wait = |seconds| tokio::time::sleep(Duration::from_secs(seconds));
+        // The first effect is to accept the guest. The partition loses the answer to that call.
+        cluster.guests().injector().set_latency(Duration::from_secs(10));
+        let _migration = begin_migration(&cluster);
+        wait(7).await;
+        cluster.partition(MASTER, TARGET);
+        wait(5).await;
+        cluster.heal(MASTER, TARGET);
+
+        // During the transfer: only a target that expects the guest lets the source resume it.
+        wait(8).await;
+        cluster.partition(MASTER, TARGET);
+        cluster.guests().injector().set_latency(Duration::ZERO);
+        wait_until_executing_on(&cluster, &["node3_example"]).await;
+    });
+}
