@@ -18,6 +18,8 @@ pub struct Repository {
     pub keep: Retention,
     /// When backups are restored and booted as a test.
     pub drill_schedule: Option<String>,
+    /// A guest has booted when its serial console matches this, or else when its agent answers.
+    pub drill_pattern: Option<String>,
     pub last_verified: Option<Time>,
     pub damaged_backups: usize,
 }
@@ -65,6 +67,8 @@ pub struct RepositoryPatch {
     pub keep: Option<Retention>,
     /// In the form of `schedule`.
     pub drill_schedule: Option<String>,
+    /// A regular expression for the serial console. An empty text means the guest agent.
+    pub drill_pattern: Option<String>,
 }
 
 /// How the latest backups of an instance went.
@@ -113,12 +117,22 @@ pub struct InstanceBackups {
     pub unreadable_repositories: Vec<String>,
 }
 
-/// Chooses the repository for a backup or a drill.
+/// Chooses the repository for a backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RepositoryChoice {
     /// Required if the cluster has several.
     pub repository: Option<String>,
+}
+
+/// Boots the latest backup in a temporary instance.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Drill {
+    /// Required if the cluster has several.
+    pub repository: Option<String>,
+    /// The default is the repository's `drill_pattern`.
+    pub pattern: Option<String>,
 }
 
 /// Overwrites the disks of a stopped instance with one of its own backups.

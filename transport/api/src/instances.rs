@@ -98,6 +98,8 @@ pub struct Instance {
     /// Its own public ones.
     pub os_parameters: Parameters,
     pub last_backup: Option<Time>,
+    /// When one of its backups last booted in a drill.
+    pub last_drill: Option<Time>,
     pub created: Time,
     pub modified: Time,
 }

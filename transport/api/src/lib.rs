@@ -29,7 +29,7 @@ pub use self::accounts::{
     ProjectPatch, Quota, Resources, Role, Token, User, UserPatch,
 };
 pub use self::backups::{
-    Backup, BackupFailure, BackupResult, InstanceBackups, NewRepository, Repository,
+    Backup, BackupFailure, BackupResult, Drill, InstanceBackups, NewRepository, Repository,
     RepositoryChoice, RepositoryPatch, Restore, RestoreAsNew, Retention,
 };
 pub use self::cluster::{

@@ -52,6 +52,11 @@ test("task 24: back up, to a repository whose key the user has saved", async (t)
   await change(page, "Back up", { form: { Repository: "nas" } });
   await row(page, "nas").waitFor();
   await examine(page, "instance-backups");
+  await change(page, "Run a drill", {
+    form: { Repository: "nas", "Console text after booting": "GANTRY-GUEST UP" },
+  });
+  await click(page, "Summary", "link");
+  await see(page, "Last drill");
 
   await send("DELETE", "repositories/nas");
   const key = readFileSync(await download.path(), "utf8").trim();
@@ -84,11 +89,16 @@ test("task 26: schedule backups, and see their results", async (t) => {
   await examine(page, "backups");
   await click(page, "offsite", "link");
   await change(page, "Set the schedule", {
-    form: { Schedule: "02:30", "Only instances with the tag": "nightly", "Keep daily": 7 },
+    form: {
+      Schedule: "02:30",
+      "Only instances with the tag": "nightly",
+      "Keep daily": 7,
+      "Console text after booting": "login:",
+    },
   });
-  const { next_run, tag, keep } = await find("repositories", "offsite");
+  const { next_run, tag, keep, drill_pattern } = await find("repositories", "offsite");
   assert.match(next_run, /T02:30/);
-  assert.deepEqual([tag, keep.daily], ["nightly", 7]);
+  assert.deepEqual([tag, keep.daily, drill_pattern], ["nightly", 7, "login:"]);
 
   const results = page.getByRole("table", { name: "Results" });
   await send("POST", "instances/ledger/backups", { repository: "offsite" });

@@ -101,11 +101,11 @@ pub(crate) async fn create(call: Arc<Call>, choice: api::RepositoryChoice) -> Op
     })
 }
 
-pub(crate) async fn drill(call: Arc<Call>, choice: api::RepositoryChoice) -> Opcodes {
+pub(crate) async fn drill(call: Arc<Call>, request: api::Drill) -> Opcodes {
     one(BackupDrill {
         instance_name: call.instance_name()?,
-        repository: parse_optional("/repository", choice.repository)?,
-        pattern: None,
+        repository: parse_optional("/repository", request.repository)?,
+        pattern: request.pattern,
         timeout: None,
         disk_template: None,
     })

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_model::config::backups::{ACCESS_KEY, KEY, Retention, SECRET_KEY};
+use gantry_model::config::drills::BootSign;
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::{BackupPrune, BackupVerify, RepositoryRemove, RepositorySet};
 
@@ -27,6 +28,10 @@ pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Repository>> {
             tag: repository.tag,
             keep: api::Retention { last, daily, weekly, monthly },
             drill_schedule: repository.drills.schedule.as_ref().map(ToString::to_string),
+            drill_pattern: match repository.drills.sign {
+                BootSign::Agent => None,
+                BootSign::Console(pattern) => Some(pattern),
+            },
             last_verified: tasks.last_verified.map(views::time),
             damaged_backups: tasks.damaged.len(),
         }
@@ -80,7 +85,7 @@ fn to_opcode(name: RepositoryName, patch: api::RepositoryPatch) -> RepositorySet
         tag: patch.tag,
         drill_schedule: patch.drill_schedule,
         drill_tag: None,
-        drill_pattern: None,
+        drill_pattern: patch.drill_pattern,
         drill_timeout: None,
         drill_disk_template: None,
     }

@@ -16,8 +16,22 @@ export const backUp = (targets: Targets) =>
 
 export const drill = (name: string) =>
   action("drill_backup", {
-    ...applyTo(name, "Test the backup", "Boot the latest backup of"),
-    Form: ChooseRepository,
+    ...applyTo(name, "Run a drill", "Drill the latest backup of"),
+    Form: (props) => (
+      <>
+        <p className="wide">
+          A drill tests the backup by booting it in a temporary instance without a network.
+        </p>
+        <ChooseRepository {...props} />
+        <props.Field.Text
+          name="pattern"
+          label="Console text after booting"
+          placeholder="The repository's setting"
+          hint="A regular expression, such as “login:”. Without any, the guest agent must answer."
+          wide
+        />
+      </>
+    ),
   });
 
 export const restore = (name: string, backup: Backup) =>

@@ -109,7 +109,7 @@ export function RepositoryPage({ name, instance }: { name: string; instance?: st
             Covers:
               repository.schedule &&
               (repository.tag ? `instances with the tag ${repository.tag}` : "all instances"),
-            "Restore tests": repository.drill_schedule,
+            Drills: repository.drill_schedule,
           }}
         />
       )}

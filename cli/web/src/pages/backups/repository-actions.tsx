@@ -66,12 +66,20 @@ function RepositoryForm({ Field, values }: FormProps<Values>) {
   );
 }
 
-export const schedule = ({ name, schedule, time_zone, tag, keep, drill_schedule }: Repository) =>
+export const schedule = ({
+  name,
+  schedule,
+  time_zone,
+  tag,
+  keep,
+  drill_schedule,
+  drill_pattern,
+}: Repository) =>
   action("update_repository", {
     verb: "Set the schedule",
     title: `Set the schedule of ${name}`,
     path: { repository_name: name },
-    values: { schedule, time_zone, tag, keep, drill_schedule },
+    values: { schedule, time_zone, tag, keep, drill_schedule, drill_pattern },
     onlyChanges: true,
     Form: ScheduleForm,
   });
@@ -94,9 +102,17 @@ const ScheduleForm = ({ Field }: FormProps<RepositoryPatch>) => (
     />
     <Field.Text
       name="drill_schedule"
-      label="Schedule of restore tests"
+      label="Schedule of drills"
+      hint="A drill tests a backup by booting it."
       cleared="none"
       placeholder="None"
+    />
+    <Field.Text
+      name="drill_pattern"
+      label="Console text after booting"
+      cleared=""
+      hint="For drills: a regular expression, such as “login:”. Without one, the guest agent must answer."
+      wide
     />
     <div className="fields narrow wide">
       {(["last", "daily", "weekly", "monthly"] as const).map((period) => (

@@ -35,6 +35,7 @@ export function Summary({ instance }: { instance: Instance }) {
               : "none",
             Addresses: commas(instance.addresses),
             "Last backup": dateTime(instance.last_backup) || "never",
+            "Last drill": dateTime(instance.last_drill),
             Tags: commas(instance.tags),
           }}
         />

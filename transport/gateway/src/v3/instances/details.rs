@@ -35,6 +35,7 @@ struct Details {
     custom_beparams: api::Object,
     custom_osparams: api::Parameters,
     last_backup: Option<Timestamp>,
+    last_drill: Option<Timestamp>,
     ctime: Timestamp,
     mtime: Timestamp,
     serial_no: u64,
@@ -76,6 +77,7 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Instance>> {
         backend_parameters: parameters(details.beparams, &details.custom_beparams),
         os_parameters: details.custom_osparams,
         last_backup: details.last_backup.map(views::time),
+        last_drill: details.last_drill.map(views::time),
         created: views::time(details.ctime),
         modified: views::time(details.mtime),
     };
