@@ -25,6 +25,8 @@ export function ActionDialog({ action, opener, onClose }: Opened & { onClose: ()
   const isDeciding = !isSent && !flow.needsPlan;
   const isUnconfirmed = isDeciding && !!action.confirmation && typed.trim() !== action.confirmation;
   const isBlocked = form.formState.isSubmitting || isUnconfirmed || isSent;
+  // A click that is meant for "Show the plan" could otherwise confirm the plan as it arrives.
+  const isPlanningUnasked = !action.Form && flow.needsPlan && !problem;
 
   function showError(error: unknown) {
     const field = fieldOf(element.current, error);
@@ -89,6 +91,7 @@ export function ActionDialog({ action, opener, onClose }: Opened & { onClose: ()
                 </div>
               )}
 
+              {isPlanningUnasked && <p className="quiet">Making the plan…</p>}
               {stage.name === "plan" && (
                 <Plans plans={stage.accepted.map(({ answer }) => answer)} />
               )}
@@ -129,7 +132,7 @@ export function ActionDialog({ action, opener, onClose }: Opened & { onClose: ()
                   </button>
                 )}
                 <Dialog.Close>{isSent ? "Close" : "Cancel"}</Dialog.Close>
-                {!isSent && (
+                {!isSent && !isPlanningUnasked && (
                   <button
                     className={isDeciding && action.confirmation ? "main bad" : "main"}
                     aria-disabled={isBlocked}
