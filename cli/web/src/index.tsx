@@ -1,7 +1,7 @@
 import { QueryClientProvider } from "@tanstack/react-query";
 import { useEffect, useState } from "react";
 import { createRoot } from "react-dom/client";
-import { LOGGED_OUT, call, messageOf } from "./api/client";
+import { SESSION_CHANGED, call, messageOf } from "./api/client";
 import { queryClient } from "./api/queries";
 import type { Session } from "./api/types";
 import { Problem } from "./components/loading";
@@ -19,7 +19,7 @@ function App() {
     const show = (answer: Promise<Session>) =>
       answer.then(setSession, (error) => setError(messageOf(error)));
     show(firstSession);
-    addEventListener(LOGGED_OUT, () => show(call("get_session", {})));
+    addEventListener(SESSION_CHANGED, () => show(call("get_session", {})));
   }, []);
 
   if (!session) return <Problem text={error} />;

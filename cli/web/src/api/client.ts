@@ -3,8 +3,8 @@ import createClient from "openapi-fetch";
 import { ROUTES } from "../../generated/routes";
 import type { AnswerOf, InputOf, OperationId, Problem } from "./types";
 
-/** Dispatched on `window` when the session may have ended. */
-export const LOGGED_OUT = "gantry-logged-out";
+/** Dispatched on `window` when the session may have ended or lost a right. */
+export const SESSION_CHANGED = "gantry-session-changed";
 export const NO_ANSWER = "The gateway does not answer.";
 
 /** Its message can be shown to the user. */
@@ -52,7 +52,8 @@ export async function send(
     .catch(() => {
       throw new Error(NO_ANSWER);
     });
-  if (response.status === 401 && path !== "/3/session") dispatchEvent(new Event(LOGGED_OUT));
+  if ([401, 403].includes(response.status) && path !== "/3/session")
+    dispatchEvent(new Event(SESSION_CHANGED));
   if (!response.ok) throw new ApiError(response.status, error);
   return data;
 }
