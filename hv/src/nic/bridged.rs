@@ -66,6 +66,13 @@ pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result
         .add_to_bridge(port, &bridge)
         .await
         .map_err(netlink_error("put on its bridge", &port.name))?;
+    // A bridge reads spanning tree frames before the firewall sees them.
+    if nic.firewall.checks_source() {
+        netlink
+            .enable_bpdu_guard(port)
+            .await
+            .map_err(netlink_error("set BPDU guard on", &port.name))?;
+    }
     let vlans = parse_vlans(nic)?;
     if !vlans.is_empty() {
         set_vlans(netlink, port, &vlans)

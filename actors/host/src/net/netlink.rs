@@ -16,7 +16,7 @@ use rtnetlink::packet_route::link::{
 use rtnetlink::packet_route::neighbour::NeighbourFlags;
 use rtnetlink::packet_route::route::RouteScope;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-use rtnetlink::{Handle, LinkBridgeVlan, LinkUnspec, RouteMessageBuilder};
+use rtnetlink::{Handle, LinkBridgePort, LinkBridgeVlan, LinkUnspec, RouteMessageBuilder};
 use tokio::task::JoinHandle;
 
 /// The routing table that applies if no rule names another one.
@@ -165,6 +165,12 @@ impl Netlink {
     pub async fn add_to_bridge(&self, link: &Link, bridge: &Link) -> io::Result<()> {
         self.change_link(LinkUnspec::new_with_index(link.index).controller(bridge.index).build())
             .await
+    }
+
+    /// Makes a bridge that runs STP disable this port when it sends a spanning tree frame.
+    pub async fn enable_bpdu_guard(&self, port: &Link) -> io::Result<()> {
+        let change = LinkBridgePort::new(port.index).guard(true).build();
+        execute(self.handle.link().set_port(change).execute()).await
     }
 
     /// Deletes an interface, with its routes and VLANs but not its rules.
