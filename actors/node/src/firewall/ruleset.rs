@@ -118,7 +118,7 @@ impl<'a> Table<'a> {
             let set = if address.is_ipv4() { "ipv4" } else { "ipv6" };
             self.add_element(set, format!("\"{tap}\" . {address}"));
             if let IpAddr::V6(address) = address {
-                // The target of a neighbour advertisement, for which nftables 1.0.6 has no name.
+                // The target of neighbour discovery, for which nftables 1.0.6 has no name.
                 targets.push(format!("@th,64,128 {:#x} accept", address.to_bits()));
             }
         }
