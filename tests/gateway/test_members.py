@@ -135,6 +135,7 @@ class Members(ClusterTestCase):
         self.leave_foreign_backup("stray")
         restore = ["backup", "restore", "-t", "sharedfile", "--project", "shop", "stray"]
         self.gantry(*restore, codes=[1])
+        self.gantry("backup", "restore-disks", "-f", "--from", "stray", "own", codes=[1])
         backup, project = self.gantry("backup", "catalog", "--no-headers", "-o", "id,project", "stray").split()
         self.assertEqual(project, "hidden")
         self.gantry(*restore, "--backup", backup)
@@ -147,6 +148,7 @@ class Members(ClusterTestCase):
         self.api.run_job("PATCH /3/instances/exported", {"project": "hidden"})
         export("node1")
         self.api.run_job("DELETE /3/instances/exported")
+        self.gantry("backup", "import", "-t", "sharedfile", "-n", "node2", "--project", "shop", "exported", codes=[1])
         self.run_job("POST /3/instances", NEW | {"name": "exported", "start": False})
         for node in ["node1", "node2"]:
             export(node, codes=[1])

@@ -17,7 +17,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use super::export::check_writable;
-use crate::repository::{RepositoryTask, find, locks_with_instance, parse_backup_id};
+use crate::repository::{
+    RepositoryTask, check_project_of_latest, find, locks_with_instance, parse_backup_id,
+};
 use crate::steps::exports::machine::read_identity;
 use crate::steps::machine::{next_generation, with_identity};
 use crate::steps::mirror::Replicas;
@@ -39,6 +41,11 @@ fn match_disks(
     instance: &Instance,
     backup: &FoundExport,
 ) -> Result<Vec<(Volume, String)>, Fault> {
+    if let Some(source) = &op.source
+        && op.backup.is_none()
+    {
+        check_project_of_latest(backup, source.as_str(), instance.settings.project.as_ref())?;
+    }
     let n_disks = instance.disks.len();
     let n_stored = backup.dump_bytes.len();
     if op.disks.is_empty() && n_disks != n_stored {

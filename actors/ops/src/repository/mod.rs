@@ -13,11 +13,12 @@ mod tests;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::backups::{BackupId, Repository};
+use gantry_model::config::exports::FoundExport;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::names::{InstanceName, RepositoryName};
+use gantry_model::names::{InstanceName, ProjectName, RepositoryName};
 use gantry_model::rpc::calls::{BackupAction, NodeBackup, NodeCall};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,24 @@ pub(super) fn find<'a>(
         (None, Some(known)) => format!("choose one of the repositories with --repository: {known}"),
     };
     Err(Fault::new(FaultCode::UnknownEntity, text))
+}
+
+/// Checks that the latest backup of `name` is from the project into which it is restored. A member
+/// of another one may have reused the name.
+pub(crate) fn check_project_of_latest(
+    backup: &FoundExport,
+    name: &str,
+    project: Option<&ProjectName>,
+) -> Result<(), Fault> {
+    match project {
+        Some(project) if backup.config.project().as_ref() != Some(project) => {
+            Err(wrong_input(format!(
+                "the latest backup of {name} was not made in project {project}; choose one with \
+                 --backup from `gantry backup catalog -o +project {name}`"
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn parse_backup_id(text: Option<&String>) -> Result<Option<BackupId>, Fault> {

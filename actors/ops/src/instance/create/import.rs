@@ -199,22 +199,24 @@ fn find_export<'a>(
     }
 }
 
-/// Members choose names freely, so the latest backup with a name may be another project's.
+/// Members choose names freely, so what is found by name alone may be another project's.
 fn check_same_project(op: &InstanceCreate, found: &FoundExport) -> Result<(), Fault> {
-    if op.mode != CreateMode::Restore || op.backup.is_some() {
-        return Ok(());
-    }
     let requested = with_changes(InstanceSettings::default(), op.settings.as_ref())?.project;
-    match requested {
-        Some(project) if found.config.project().as_ref() != Some(&project) => {
-            Err(wrong_input(format!(
-                "the latest backup of {name} was not made in project {project}; choose one with \
-             --backup from `gantry backup catalog -o +project {name}`",
-                name = path(op)
-            )))
-        }
-        _ => Ok(()),
+    let name = path(op);
+    if op.mode == CreateMode::Restore && op.backup.is_none() {
+        return repository::check_project_of_latest(found, name, requested.as_ref());
     }
+    if op.mode == CreateMode::Import
+        && op.src_path.is_none()
+        && let Some((requested, stored)) = requested.zip(found.config.project())
+        && requested != stored
+    {
+        return Err(wrong_input(format!(
+            "the export {name} was made in project {stored}; `--src-dir {name}` imports it into \
+             {requested} anyway"
+        )));
+    }
+    Ok(())
 }
 
 fn unmanaged_addresses(nic: &NicRequest) -> impl Iterator<Item = (NetworkUuid, Address)> {
