@@ -263,7 +263,7 @@ impl Access {
             }
             verified.insert(key, caller.clone());
         }
-        self.revalidate(&caller).await
+        self.validate(&caller, Freshness::Current).await
     }
 
     pub(crate) async fn authenticate_password(
@@ -320,7 +320,8 @@ impl Access {
         from: IpAddr,
     ) -> ApiResult<Caller> {
         let refund_guess = self.begin_guess(":code", from)?;
-        let caller = self.revalidate(&Self::caller_from_grant(grant.await?)).await?;
+        let caller = Self::caller_from_grant(grant.await?);
+        let caller = self.validate(&caller, Freshness::Current).await?;
         refund_guess();
         Ok(caller)
     }
