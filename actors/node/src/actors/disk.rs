@@ -15,7 +15,9 @@ use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
 use tokio::sync::oneshot;
 
 use super::ActorRefs;
-use crate::calls::{Answer, CallActor, CallQueue, enqueue_call, pause_calls, resume_calls};
+use crate::calls::{
+    Answer, CallActor, CallQueue, PendingReport, enqueue_call, pause_calls, resume_calls,
+};
 use crate::env::NodeEnv;
 
 /// Runs the calls that jobs send for one disk, one at a time, and owns the disk's attachment or the
@@ -112,7 +114,14 @@ impl CallActor for DiskActor {
         self.outstanding.clone()
     }
 
-    fn on_call_ended(&mut self, _: &CallNode, _: Option<&Answer>, _: &mut Context<Self>) {}
+    fn on_call_ended(
+        &mut self,
+        _: &CallNode,
+        _: Option<&Answer>,
+        _: &mut Context<Self>,
+    ) -> Option<PendingReport> {
+        None
+    }
 }
 
 impl Handler<CallNode> for DiskActor {

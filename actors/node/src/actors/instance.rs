@@ -26,8 +26,8 @@ use tokio::time::Instant;
 use super::ActorRefs;
 use super::node::NodeActor;
 use crate::calls::{
-    Answer, CallActor, CallQueue, LocalOverride, endangers_data, enqueue_call, pause_calls,
-    resume_calls, run_local_override, with_deadline_handle,
+    Answer, CallActor, CallQueue, LocalOverride, PendingReport, endangers_data, enqueue_call,
+    pause_calls, resume_calls, run_local_override, with_deadline_handle,
 };
 use crate::console::{Console, INPUT_BYTES_MAX};
 use crate::env::NodeEnv;
@@ -301,7 +301,12 @@ impl CallActor for InstanceActor {
 
     /// A call may change the guest without causing an event, for example by starting it paused. So
     /// both this actor and the hypervisor actor poll the guest again.
-    fn on_call_ended(&mut self, message: &CallNode, _: Option<&Answer>, ctx: &mut Context<Self>) {
+    fn on_call_ended(
+        &mut self,
+        message: &CallNode,
+        _: Option<&Answer>,
+        ctx: &mut Context<Self>,
+    ) -> Option<PendingReport> {
         self.deadline_handle = None;
         self.poll_guest(ctx);
         let kind = match &message.call {
@@ -321,14 +326,22 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceResume(resume) => resume.hypervisor,
             NodeCall::InstanceCopyDisks(copy) => copy.hypervisor,
             NodeCall::InstanceRunHelper(helper) => helper.spec.hvparams.kind(),
-            _ => return,
+            _ => return None,
         };
         // A hypervisor that is not set up on this node has no guests.
-        let Ok(handle) = self.env.hypervisor_actors.get(kind) else { return };
+        let handle = self.env.hypervisor_actors.get(kind).ok()?;
         if matches!(message.call, NodeCall::InstanceStop(_)) {
             handle.forget_user_shutdown(self.instance);
         }
-        handle.poll_guest(self.instance);
+        let report = handle.poll_guest(self.instance);
+        // The guest may be paused until the next call, and no job ends with one of these.
+        let is_urgent = matches!(
+            message.call,
+            NodeCall::InstanceAccept(_)
+                | NodeCall::InstanceMigrate(_)
+                | NodeCall::InstanceCopyDisks(_)
+        );
+        (!is_urgent).then_some(report)
     }
 
     fn on_idle(&mut self, ctx: &mut Context<Self>) {

@@ -29,10 +29,12 @@ use tokio::sync::watch;
 
 use super::ActorRefs;
 use super::hypervisor::AllGuests;
-use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call};
+use crate::calls::{
+    Answer, CALLS_WAITING_MAX, CallActor, CallQueue, PendingReport, ReportWaiter, enqueue_call,
+};
 use crate::env::NodeEnv;
 use crate::facts;
-use crate::feed::{FeedEvent, FeedState, KnownGuests};
+use crate::feed::{FeedEvent, FeedPosition, FeedState, KnownGuests};
 
 /// Initial and maximum backoff when adopting guests fails at startup. Shorter delays would flood
 /// the log; longer ones would keep the node out of the cluster for longer.
@@ -65,6 +67,8 @@ pub(crate) struct NodeActor {
     pub(super) queue: CallQueue,
     /// `None` until the guests are adopted: messages are held back until then.
     pub(super) feed: Option<FeedState>,
+    /// Each waiter is dropped when the master has the events before its position.
+    report_waiters: Vec<(FeedPosition, ReportWaiter)>,
     pub(super) measuring: bool,
     pub(super) usage: crate::usage::UsageRecorder,
     pub(super) measure_timer: Option<TimerHandle>,
@@ -88,6 +92,7 @@ impl NodeActor {
             refs,
             queue: CallQueue::new(CALLS_WAITING_MAX),
             feed: None,
+            report_waiters: Vec::new(),
             measuring: false,
             usage: Default::default(),
             measure_timer: None,
@@ -219,10 +224,11 @@ impl CallActor for NodeActor {
         message: &CallNode,
         answer: Option<&Answer>,
         ctx: &mut Context<Self>,
-    ) {
+    ) -> Option<PendingReport> {
         if let (NodeCall::NodeLeave(_), Some(Ok(_))) = (&message.call, answer) {
             self.leave_soon(ctx);
         }
+        None
     }
 }
 

@@ -17,6 +17,7 @@ mod instance;
 mod node;
 mod os_script;
 mod queue;
+mod report_wait;
 
 pub(crate) use backup::{execute_backup_call, query_repository};
 pub(crate) use deadline::with_deadline_handle;
@@ -47,6 +48,7 @@ pub(crate) use os_script::read_definitions;
 pub(crate) use queue::{
     Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call, pause_calls, resume_calls,
 };
+pub(crate) use report_wait::{PendingReport, ReportWaiter};
 
 use crate::env::NodeEnv;
 

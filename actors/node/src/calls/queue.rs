@@ -16,6 +16,7 @@ use tracing::Instrument as _;
 
 use super::deadline::with_deadline_handle;
 use super::flow::{CallEnd, perform};
+use super::report_wait::PendingReport;
 use crate::env::NodeEnv;
 
 /// The maximum number of calls that may wait at one actor. The master sends one call at a time per
@@ -109,12 +110,13 @@ pub(crate) trait CallActor: Actor {
     }
 
     /// Called when a call has ended, before the answer is sent. `None` means an unknown outcome.
+    /// Returns the report that the master must get before the answer.
     fn on_call_ended(
         &mut self,
         message: &CallNode,
         answer: Option<&Answer>,
         ctx: &mut Context<Self>,
-    );
+    ) -> Option<PendingReport>;
 
     /// Called when no call is running, so that other work can go ahead of the waiting calls.
     fn on_idle(&mut self, ctx: &mut Context<Self>) {
@@ -222,8 +224,14 @@ fn send_answer<A: CallActor>(
                 Ok(_) => tracing::info!("node call done"),
                 Err(fault) => tracing::info!(fault = fault.one_line(), "node call failed"),
             }
-            actor.on_call_ended(message, Some(&answer), ctx);
-            reply.send(answer);
+            let Some(report) = actor.on_call_ended(message, Some(&answer), ctx) else {
+                return reply.send(answer);
+            };
+            let guard = actor.env().track_call();
+            ctx.spawn_then(report.wait().in_current_span(), move |_, (), _| {
+                reply.send(answer);
+                drop(guard);
+            });
         }
         CallEnd::OutcomeUnknown(fault) => {
             let reason = fault.one_line();

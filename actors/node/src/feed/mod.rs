@@ -12,6 +12,6 @@ mod tests;
 
 pub use guests::KnownGuests;
 pub use state::{
-    BACKOFF_FIRST, BACKOFF_MAX, BATCH_EVENTS_MAX, FeedEffect, FeedEvent, FeedState,
+    BACKOFF_FIRST, BACKOFF_MAX, BATCH_EVENTS_MAX, FeedEffect, FeedEvent, FeedPosition, FeedState,
     NOT_A_MEMBER_DELAY, QUEUE_EVENTS_MAX,
 };

@@ -99,6 +99,10 @@ pub enum FeedEffect {
     },
 }
 
+/// A place in the sequence of a feed's events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FeedPosition(u64);
+
 /// What the feed is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
@@ -123,6 +127,8 @@ pub struct FeedState {
     next: u64,
     /// Events with a lower number were sent at least once, and must not change.
     sent_below: u64,
+    /// The master has applied the events with a lower number.
+    acknowledged_below: u64,
     needs_full_report: bool,
     failures: u32,
     phase: Phase,
@@ -150,6 +156,7 @@ impl FeedState {
             queue: VecDeque::new(),
             next: first,
             sent_below: first,
+            acknowledged_below: first,
             needs_full_report: true,
             failures: 0,
             phase: Phase::Idle,
@@ -215,6 +222,18 @@ impl FeedState {
     #[must_use]
     pub fn next_event_number(&self) -> u64 {
         self.next
+    }
+
+    /// The position after everything that the feed knows now.
+    #[must_use]
+    pub fn end(&self) -> FeedPosition {
+        FeedPosition(self.next + u64::from(self.needs_full_report))
+    }
+
+    /// Whether events before `position` are still on their way to a master that answers.
+    #[must_use]
+    pub fn is_sending_up_to(&self, position: FeedPosition) -> bool {
+        matches!(self.phase, Phase::Sending { .. }) && self.acknowledged_below < position.0
     }
 
     /// The node's resources, as last measured.
@@ -320,6 +339,7 @@ impl FeedState {
         match *ack {
             ReportAck::Next(wanted) if (oldest..=self.next).contains(&wanted) => {
                 self.queue.drain(..(wanted - oldest) as usize);
+                self.acknowledged_below = wanted;
                 if wanted == first {
                     return self.wait_after_failure();
                 }

@@ -335,6 +335,8 @@ pub(crate) struct ObservedState {
     pub(crate) applied: Vec<ReportEvent>,
     /// Whether the leader can act as the master.
     pub(crate) is_master: bool,
+    /// How long a report takes to arrive.
+    pub(crate) report_delay: Option<Duration>,
     /// The local overrides that the node last reported.
     pub(crate) local_actions: Vec<LocalAction>,
     /// Instances that belong to another node.
@@ -373,11 +375,16 @@ impl Handler<Report> for Leader {
         &mut self,
         report: Report,
         reply: Reply<Result<ReportAck, Fault>>,
-        _: &mut Context<Self>,
+        ctx: &mut Context<Self>,
     ) {
         assert_eq!(report.node, NODE);
-        let ack = self.with_state(|state| state.apply(report));
-        reply.send(Ok(ack));
+        let apply = move |leader: &mut Self, _: &mut Context<Self>| {
+            reply.send(Ok(leader.with_state(|state| state.apply(report))));
+        };
+        match self.with_state(|state| state.report_delay) {
+            Some(delay) => ctx.after(delay, apply).detach(),
+            None => apply(self, ctx),
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use gantry_model::rpc::report::ReportEvent;
 use gantry_runtime::{SpawnOptions, simulate};
 use gantry_storage::conformance::new_disk;
 
-use crate::fixture::{Fixture, WEB1, disk, eventually, message, start};
+use crate::fixture::{Fixture, WEB1, disk, eventually, message, start, stop};
 
 #[test]
 fn a_new_leader_gets_a_full_report_without_asking() {
@@ -112,5 +112,29 @@ fn the_observed_state_stays_correct_when_the_node_actor_fails() {
         eventually("it is reported", || fixture.leader.epoch(WEB1) == Some(RunEpoch(2))).await;
         node.call_ok(&message(2, NodeLeave {})).await;
         assert_eq!(fixture.membership.times_forgotten(), 1);
+    });
+}
+
+#[test]
+fn the_leader_knows_the_effect_of_a_call_before_its_answer() {
+    simulate(async {
+        let fixture = Fixture::new();
+        let node = fixture.boot().await;
+        fixture.leader.with_state(|state| state.report_delay = Some(Duration::from_millis(300)));
+        node.call_ok(&message(1, start(1))).await;
+        assert_eq!(fixture.leader.epoch(WEB1), Some(RunEpoch(1)));
+        node.call_ok(&message(2, stop(1))).await;
+        assert_eq!(fixture.leader.epoch(WEB1), None);
+    });
+}
+
+#[test]
+fn a_call_is_answered_even_if_reports_are_not() {
+    simulate(async {
+        let fixture = Fixture::new();
+        let node = fixture.boot().await;
+        fixture.leader.with_state(|state| state.report_delay = Some(Duration::from_secs(4)));
+        node.call_ok(&message(1, start(1))).await;
+        assert_eq!(fixture.leader.epoch(WEB1), None);
     });
 }

@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 use super::guard::{ANSWER_TIMEOUT, GUEST_TIMEOUT, run_guarded};
 use super::polls::list_guarded;
 use super::{HypervisorActor, HypervisorView};
+use crate::calls::PendingReport;
 use crate::faults::guest_fault;
 
 /// A hypervisor, its actor, and a read-only view of the actor's state. It stays valid when the
@@ -115,8 +116,10 @@ impl HypervisorHandle {
     }
 
     /// Makes the actor poll a guest, which a call may have changed without an event.
-    pub(crate) fn poll_guest(&self, instance: InstanceUuid) {
-        self.tell(move |actor, ctx| actor.poll_guest(instance, ctx));
+    pub(crate) fn poll_guest(&self, instance: InstanceUuid) -> PendingReport {
+        let (report, waiter) = PendingReport::new();
+        self.tell(move |actor, ctx| actor.poll_guest(instance, vec![waiter], ctx));
+        report
     }
 
     /// Drops the record that a guest has shut itself down. Poll the guest afterwards.

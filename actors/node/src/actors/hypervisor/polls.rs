@@ -19,6 +19,7 @@ use tokio::sync::broadcast;
 use super::HypervisorActor;
 use super::guard::{ANSWER_TIMEOUT, GUEST_TIMEOUT, run_guarded, silence_fault};
 use crate::actors::NodeActor;
+use crate::calls::ReportWaiter;
 use crate::faults::guest_fault;
 
 /// Interval of the periodic listing of all guests, which bounds how long a lost event matters. A
@@ -34,8 +35,8 @@ const RELIST_BACKOFF: Backoff =
 /// The polls and listings that are in flight.
 #[derive(Debug, Default)]
 pub(super) struct GuestPolls {
-    /// The guests that are being polled, and whether each needs another poll afterwards.
-    in_flight: BTreeMap<InstanceUuid, bool>,
+    /// The guests that are being polled. One that needs another poll has that poll's waiters.
+    in_flight: BTreeMap<InstanceUuid, Option<Vec<ReportWaiter>>>,
     listing: Option<RunningListing>,
     /// The timer of the next listing or, during a listing, the one that finds it overdue.
     listing_timer: Option<TimerHandle>,
@@ -97,7 +98,7 @@ impl HypervisorActor {
         if let GuestChange::Exited { signal: Some(signal), .. } = event.change {
             self.polls.signals.insert(instance, signal);
         }
-        self.poll_guest(instance, ctx);
+        self.poll_guest(instance, Vec::new(), ctx);
     }
 
     /// Drops the record of a user shutdown. The next poll reports the change.
@@ -107,19 +108,24 @@ impl HypervisorActor {
     }
 
     /// Polls a guest now, or again after the poll that is in flight.
-    pub(super) fn poll_guest(&mut self, instance: InstanceUuid, ctx: &mut Context<Self>) {
+    pub(super) fn poll_guest(
+        &mut self,
+        instance: InstanceUuid,
+        waiters: Vec<ReportWaiter>,
+        ctx: &mut Context<Self>,
+    ) {
         if let Some(again) = self.polls.in_flight.get_mut(&instance) {
-            *again = true;
+            again.get_or_insert_default().extend(waiters);
             return;
         }
-        self.polls.in_flight.insert(instance, false);
+        self.polls.in_flight.insert(instance, None);
         let hypervisor = Arc::clone(&self.hypervisor);
         let query = async move { hypervisor.query(instance).await };
         ctx.spawn_then(run_guarded(self.kind, GUEST_TIMEOUT, query), move |actor, result, ctx| {
-            let again = actor.polls.in_flight.remove(&instance).unwrap_or(false);
-            actor.finish_poll(instance, result);
-            if again {
-                actor.poll_guest(instance, ctx);
+            let again = actor.polls.in_flight.remove(&instance).flatten();
+            actor.finish_poll(instance, result, waiters);
+            if let Some(waiters) = again {
+                actor.poll_guest(instance, waiters, ctx);
             }
         });
     }
@@ -129,6 +135,7 @@ impl HypervisorActor {
         &mut self,
         instance: InstanceUuid,
         result: Result<Result<Option<GuestReport>, HvError>, Fault>,
+        waiters: Vec<ReportWaiter>,
     ) {
         self.protect_from_listing(instance);
         let answer = match result {
@@ -147,7 +154,10 @@ impl HypervisorActor {
                 self.view.send_modify(|view| view.guests.mark_unreadable(guest));
             }
         }
-        self.notify_node(move |node, ctx| node.report_guest(instance, signal, ctx));
+        self.notify_node(move |node, ctx| {
+            node.report_guest(instance, signal, ctx);
+            node.hold_until_reported(waiters);
+        });
     }
 
     /// Keeps the listing that is in flight from overwriting the entry of this guest.

@@ -13,7 +13,7 @@ use gantry_wire::Role;
 use tokio::sync::broadcast;
 
 use super::NodeActor;
-use crate::calls::resolve_open_actions;
+use crate::calls::{ReportWaiter, resolve_open_actions};
 use crate::facts;
 use crate::feed::{FeedEffect, FeedEvent};
 use crate::journal::Journal;
@@ -54,6 +54,7 @@ impl NodeActor {
         }
         let Some(feed) = &mut self.feed else { return };
         let effects = feed.step(event);
+        self.report_waiters.retain(|(position, _)| feed.is_sending_up_to(*position));
         self.env.feed_next.store(feed.next_event_number(), Ordering::Relaxed);
         for effect in effects {
             match effect {
@@ -69,6 +70,15 @@ impl NodeActor {
                     .detach();
                 }
             }
+        }
+    }
+
+    /// Keeps the waiters until the master knows what this actor knows now, or a report fails.
+    pub(crate) fn hold_until_reported(&mut self, waiters: Vec<ReportWaiter>) {
+        if let Some(feed) = &self.feed
+            && feed.is_sending_up_to(feed.end())
+        {
+            self.report_waiters.extend(waiters.into_iter().map(|waiter| (feed.end(), waiter)));
         }
     }
 
