@@ -281,18 +281,6 @@ impl CallActor for InstanceActor {
         ) {
             self.deadline_handle = Some(Arc::default());
         }
-        // The journal may answer a resent call without executing it, so what the first delivery
-        // has set up must stay.
-        if self.env.journal_memory().may_have_begun(message.step) {
-            return;
-        }
-        if matches!(message.call, NodeCall::InstanceStart(_) | NodeCall::InstanceStop(_)) {
-            self.env.backups.forget(self.instance);
-        }
-        if !matches!(message.call, NodeCall::InstanceMigrate(_)) {
-            // Any other call means that a pending migration is over.
-            self.env.hypervisor_actors.end_migrations(self.instance);
-        }
     }
 
     fn deadline_handle(&self) -> Option<Arc<DeadlineHandle>> {

@@ -15,8 +15,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepResult;
 use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::{
-    BackupAction, CallOutcome, DumpDirection, ImageAction, NodeCall, Recovery, SnapshotAction,
-    TimeoutClass,
+    BackupAction, CallOutcome, CallTarget, DumpDirection, ImageAction, NodeCall, Recovery,
+    SnapshotAction, TimeoutClass,
 };
 
 use super::handler;
@@ -57,7 +57,10 @@ pub(super) async fn perform(
     env.crash_points.run_hook(CrashAt::AfterIntent, name).await;
     let result = match begin {
         Begin::Finished(result) => return CallEnd::Answer(into_answer(result)),
-        Begin::New => execute(env, &message.call, outstanding).await,
+        Begin::New => {
+            end_superseded_work(env, &message.call);
+            execute(env, &message.call, outstanding).await
+        }
         // The journal has checked that this is the same call, but its copy lacks the secrets.
         Begin::Open(_) => resume(env, &message.call, outstanding).await,
     };
@@ -71,6 +74,17 @@ pub(super) async fn perform(
     }
     env.crash_points.run_hook(CrashAt::AfterRecord, name).await;
     CallEnd::Answer(into_answer(result))
+}
+
+/// Ends what earlier calls have left running for a guest. A resent or refused call must not do so.
+fn end_superseded_work(env: &NodeEnv, call: &NodeCall) {
+    let CallTarget::Instance(instance) = call.target() else { return };
+    if matches!(call, NodeCall::InstanceStart(_) | NodeCall::InstanceStop(_)) {
+        env.backups.forget(instance);
+    }
+    if !matches!(call, NodeCall::InstanceMigrate(_)) {
+        env.hypervisor_actors.end_migrations(instance);
+    }
 }
 
 fn into_answer(result: StepResult) -> Result<CallOutcome, Fault> {
