@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use gantry_hv::kvm::tap_name;
 use gantry_model::config::firewall::{Action, AntiSpoof, Direction, Protocol, Rule};
-use gantry_model::config::{Nic, NicMode};
+use gantry_model::config::{Nic, NicMode, Vlans};
 use gantry_model::ids::NodeUuid;
 
 /// The families of the tables for bridged and for routed NICs.
@@ -163,7 +163,8 @@ impl<'a> Table<'a> {
 }
 
 fn is_trunk(nic: &Nic) -> bool {
-    nic.nicparams.vlan.as_ref().is_some_and(|vlans| vlans.contains(':'))
+    let vlans = nic.nicparams.vlan.as_ref().and_then(|text| text.parse::<Vlans>().ok());
+    vlans.is_some_and(|vlans| !vlans.tagged.is_empty())
 }
 
 fn format_rule(rule: &Rule) -> String {
