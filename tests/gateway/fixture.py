@@ -222,6 +222,11 @@ class ClusterTestCase(unittest.TestCase):
     def gantry(cls, *args, **options):
         return run(PROGRAM, *args, **options)
 
+    def assert_command_fails(self, reason, *args):
+        process = subprocess.run([PROGRAM, *args], capture_output=True, text=True, check=False, timeout=600)
+        self.assertEqual(process.returncode, 1)
+        self.assertIn(reason, process.stderr)
+
     @classmethod
     def boot_guest(cls, name, *extra):
         """Boots the tiny guest under QEMU, on shared storage."""

@@ -134,24 +134,27 @@ class Members(ClusterTestCase):
     def test_a_restore_into_another_project_needs_the_id_of_the_backup(self):
         self.leave_foreign_backup("stray")
         restore = ["backup", "restore", "-t", "sharedfile", "--project", "shop", "stray"]
-        self.gantry(*restore, codes=[1])
-        self.gantry("backup", "restore-disks", "-f", "--from", "stray", "own", codes=[1])
+        self.assert_command_fails("not made in project shop", *restore)
+        self.assert_command_fails("not made in project shop", "backup", "restore-disks", "-f", "--from", "stray", "own")
         backup, project = self.gantry("backup", "catalog", "--no-headers", "-o", "id,project", "stray").split()
         self.assertEqual(project, "hidden")
         self.gantry(*restore, "--backup", backup)
         self.api.run_job("DELETE /3/instances/stray")
 
     def test_taking_a_name_does_not_replace_the_export_of_another_project(self):
-        export = lambda node, **options: self.gantry("backup", "export", "-n", node, "exported", **options)
+        export = lambda node: self.gantry("backup", "export", "-n", node, "exported")
         self.run_job("POST /3/instances", NEW | {"name": "exported", "start": False})
         export("node1")
         self.api.run_job("PATCH /3/instances/exported", {"project": "hidden"})
         export("node1")
         self.api.run_job("DELETE /3/instances/exported")
-        self.gantry("backup", "import", "-t", "sharedfile", "-n", "node2", "--project", "shop", "exported", codes=[1])
+        self.assert_command_fails("made in project hidden", "backup", "import", "-t", "sharedfile", "-n", "node2", "--project", "shop", "exported")
         self.run_job("POST /3/instances", NEW | {"name": "exported", "start": False})
         for node in ["node1", "node2"]:
-            export(node, codes=[1])
+            self.assert_command_fails("whose project differs", "backup", "export", "-n", node, "exported")
+        [config] = self.nodes.rglob("exported/config.ini")
+        config.write_text("damaged")
+        self.assert_command_fails("an unreadable export", "backup", "export", "-n", "node2", "exported")
         self.gantry("backup", "remove", "exported")
         export("node2")
 

@@ -193,18 +193,25 @@ fn check_replaceable(
 ) -> Result<(), Fault> {
     let name = &instance.name;
     let query = TypedQuery::export(name.as_str());
-    let (answers, _) = QueriedNodes::select(&[], state)?.answers(facts, &query);
-    for (node, export) in answers {
-        if let Some(export) = export
-            && export.config.instance_uuid() != Some(instance.uuid)
-            && export.config.project() != instance.settings.project
-        {
-            return Err(wrong_state(format!(
-                "node {} has the export of an earlier instance {name}, whose project differs; \
-                 move {} away, or run `gnt-backup remove {name}`",
-                node.name, export.path
-            )));
-        }
+    let (locations, _) = find_exports(state, facts, name)?;
+    for (node, node_name) in locations {
+        let answer = facts.get(node, query.query()).and_then(|answer| query.read(answer));
+        let problem = match answer.and_then(Option::as_ref) {
+            Some(export)
+                if export.config.instance_uuid() != Some(instance.uuid)
+                    && export.config.project() != instance.settings.project =>
+            {
+                format!("the export of an earlier instance {name}, whose project differs")
+            }
+            None if instance.settings.project.is_some() => {
+                format!("an unreadable export of {name}, which may be another project's")
+            }
+            _ => continue,
+        };
+        return Err(wrong_state(format!(
+            "node {node_name} has {problem}; move it out of the export directory, or run \
+             `gnt-backup remove {name}`"
+        )));
     }
     Ok(())
 }
