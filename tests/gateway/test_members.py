@@ -131,6 +131,14 @@ class Members(ClusterTestCase):
         self.api.run_job("POST /3/instances/elder/rename", {"name": "younger"})
         self.assertEqual(self.api.items("/3/instances/younger/backups", user="ann"), [])
 
+    def test_the_backups_of_a_received_instance_do_not_name_its_former_project(self):
+        self.api.create_with_disk("gift", project="hidden", os="image:hidden-os", start=False)
+        self.api.run_job("POST /3/instances/gift/backups")
+        self.api.run_job("PATCH /3/instances/gift", {"project": "shop"})
+        projects = lambda **options: [backup.get("project") for backup in self.api.items("/3/instances/gift/backups", **options)]
+        self.assertEqual((projects(), projects(user="ann")), (["hidden"], [None]))
+        self.api.run_job("DELETE /3/instances/gift")
+
     def test_a_restore_into_another_project_needs_the_id_of_the_backup(self):
         self.leave_foreign_backup("stray")
         restore = ["backup", "restore", "-t", "sharedfile", "--project", "shop", "stray"]

@@ -79,6 +79,13 @@ pub(crate) async fn of_instance(call: Call) -> ApiResult<Json<api::InstanceBacku
         Some(uuid) => uuid == instance.uuid,
         None => backup.created >= views::time(instance.ctime),
     });
+    // The instance may have come from a project whose name the caller must not learn.
+    let rights = &call.caller.rights;
+    for backup in &mut items {
+        let is_visible =
+            |name: &str| name.parse().is_ok_and(|name| rights.level_in(&name).is_some());
+        backup.project.take_if(|name| !is_visible(name));
+    }
     items.sort_by_key(|backup| Reverse(backup.created));
     Ok(Json::new(&call, &api::InstanceBackups { items, unreadable_repositories }))
 }
