@@ -13,6 +13,7 @@ use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::exit_code::ExitCode;
 use gantry_framework::io::Io;
 use gantry_framework::machine::Machine;
+use gantry_framework::output::escape::escape_json_controls;
 use gantry_framework::output::json::fault_document;
 use gantry_framework::program::Program;
 use gantry_framework::suggest::suggest_names;
@@ -133,7 +134,7 @@ fn print_document(ctx: &mut Context<'_>, error: Option<&CommandError>) -> Result
     let text = serde_json::to_string_pretty(&document).map_err(|error| {
         CommandError::new(CommandErrorKind::Internal, serialization_bug(&error))
     })?;
-    ctx.print(&format!("{text}\n"))
+    ctx.print(&format!("{}\n", escape_json_controls(&text)))
 }
 
 fn serialization_bug(error: &serde_json::Error) -> Failure {

@@ -12,3 +12,27 @@ pub(crate) fn escape_controls(text: &str) -> String {
     }
     escaped
 }
+
+/// Escapes the control characters that JSON allows in strings. The document keeps its value.
+#[must_use]
+pub fn escape_json_controls(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        if character.is_control() && character > ' ' {
+            escaped.push_str(&format!(r"\u{:04x}", u32::from(character)));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_loses_its_c1_controls_but_not_its_layout() {
+        assert_eq!(escape_json_controls("[\n\"ä\u{9b}\"]"), "[\n\"ä\\u009b\"]");
+    }
+}

@@ -3,7 +3,7 @@
 //! Programs parse this output, so tables and trees match Ganeti's byte for byte.
 
 pub mod cells;
-pub(crate) mod escape;
+pub mod escape;
 pub mod info;
 pub mod json;
 pub mod python;
