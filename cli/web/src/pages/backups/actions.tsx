@@ -55,6 +55,7 @@ export const restoreAsNew = (instance: string, backup: Backup) =>
           name="project"
           label="Project"
           options={optional("None", useNames("list_projects"))}
+          hint={`The backup was made in ${backup.project ? `project ${backup.project}` : "no project"}.`}
         />
         <Field.Select
           name="node"

@@ -192,7 +192,7 @@ function Catalog({ repository, instance }: { repository: string; instance?: stri
           <Table
             name="Backups"
             rows={items}
-            columns={instance ? BACKUP_COLUMNS : [owner, project, ...BACKUP_COLUMNS]}
+            columns={instance ? [...BACKUP_COLUMNS, project] : [owner, project, ...BACKUP_COLUMNS]}
             controls={controls}
           />
         )}
