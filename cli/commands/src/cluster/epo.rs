@@ -124,7 +124,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         WorkflowProgress::Power(progress) => show_machines(ctx, progress, state),
         _ => Ok(()),
     };
-    check_succeeded(&summary).and(shown)
+    check_succeeded(&summary).and(shown)?;
+    let done = if args.on { "started" } else { "stopped" };
+    ctx.print_line(&format!("All instances have been {done} successfully"))
 }
 
 /// Prints a table of the machines that were to be switched, if there are any.

@@ -25,7 +25,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let message = format!("Cluster renamed to '{}'", args.name);
+    let old_name = ctx.client().await?.query_cluster().await?.cluster.name;
+    let message = format!("Cluster renamed from '{old_name}' to '{}'", args.name);
     let request = ctx.request(ClusterRename { name: args.name }, &args.job.op_options());
     match run_one(ctx, request, args.job.submit).await? {
         Some(_) if args.job.takes_effect() => ctx.print_line(&message),

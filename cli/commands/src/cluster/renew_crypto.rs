@@ -144,5 +144,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let request = ctx.request(op, &args.job.op_options());
         run_one(ctx, request, args.job.submit).await?;
     }
-    renewal.apply(ctx).await
+    renewal.apply(ctx).await?;
+    if args.job.takes_effect() && !args.job.submit.submit {
+        ctx.print_line(
+            "All requested certificates and keys have been replaced. Running \"gnt-cluster \
+             verify\" now is recommended.",
+        )?;
+    }
+    Ok(())
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::jobs::{follow_submitted, run_one};
+use gantry_framework::jobs::{follow_submitted, print_summary, run_one};
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::opcodes::{InstanceMultiAlloc, OpRequest};
 use serde_json::{Value, json};
@@ -85,11 +85,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         .map_err(|error| CommandError::argument(format!("{}: {error}", args.file.display())))?;
     let request = ctx.request(parsed.op, &args.job.op_options());
     let Some(end) = run_one(ctx, request, args.job.submit).await? else { return Ok(()) };
-    follow_submitted(ctx, &end).await?;
+    let outcome = follow_submitted(ctx, &end).await;
     let failed = end.output::<InstanceMultiAlloc>()?.map(|batch| batch.failed);
     let failed: Vec<String> = failed.iter().flatten().map(ToString::to_string).collect();
-    if failed.is_empty() {
-        return Ok(());
+    if failed.is_empty() || outcome.is_err() {
+        let failure = |n_failed| format!("There were {n_failed} errors during the creation.");
+        return print_summary(
+            ctx,
+            &args.job,
+            outcome,
+            "All instances created successfully.",
+            failure,
+        );
     }
     let text = format!("Failure: no node can take {}", failed.join(", "));
     Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text)))

@@ -2,7 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::jobs::run_with_follow_ups;
+use gantry_framework::jobs::{print_summary, run_with_follow_ups};
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::InstanceChangeGroup;
@@ -32,11 +32,21 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let name = args.instance_name.clone();
     let op = InstanceChangeGroup {
         instance_name: args.instance_name,
         iallocator: args.iallocator.and_then(Allocator::into_name),
         target_groups: args.to,
     };
     let request = ctx.request(op, &args.job.op_options());
-    run_with_follow_ups(ctx, request, args.job.submit).await
+    let outcome = run_with_follow_ups(ctx, request, args.job.submit).await;
+    print_summary(
+        ctx,
+        &args.job,
+        outcome,
+        &format!("Instance '{name}' changed group successfully."),
+        |n_failed| {
+            format!("There were {n_failed} errors while changing group of instance '{name}'.")
+        },
+    )
 }

@@ -3,7 +3,7 @@
 use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::jobs::run_many;
+use gantry_framework::jobs::{print_summary, run_many};
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceFailover, SHUTDOWN_TIMEOUT};
@@ -61,5 +61,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         (name, ctx.request(op, &args.job.op_options()))
     };
     let requests = names.iter().filter_map(|name| name.parse().ok()).map(request).collect();
-    run_many(ctx, requests, args.job.submit, true).await
+    let outcome = run_many(ctx, requests, args.job.submit, true).await;
+    let total = names.len();
+    let success = format!("All {total} instance(s) failed over successfully.");
+    print_summary(ctx, &args.job, outcome, &success, |n_failed| {
+        format!(
+            "There were errors during the failover:\n{n_failed} error(s) out of {total} \
+             instance(s)."
+        )
+    })
 }

@@ -3,7 +3,7 @@
 use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::jobs::run_with_follow_ups;
+use gantry_framework::jobs::{print_summary, run_with_follow_ups};
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeMigrate;
@@ -70,5 +70,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         allow_runtime_changes: !args.no_runtime_changes,
     };
     let request = ctx.request(op, &args.job.op_options());
-    run_with_follow_ups(ctx, request, args.job.submit).await
+    let outcome = run_with_follow_ups(ctx, request, args.job.submit).await;
+    print_summary(ctx, &args.job, outcome, "All instances migrated successfully.", |n_failed| {
+        format!("There were {n_failed} errors during the node migration.")
+    })
 }

@@ -16,7 +16,7 @@ use super::status_line::BatchPosition;
 use crate::context::Context;
 use crate::error::text::fault_text;
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::SubmitArgs;
+use crate::options::{JobArgs, SubmitArgs};
 use crate::output::json::fault_document;
 
 /// Submits one job per name, all at once, and waits for each in turn. If `print_ids` is set, it
@@ -116,6 +116,28 @@ pub async fn follow_submitted(ctx: &mut Context<'_>, end: &JobEnd) -> Result<(),
     let names = summaries.into_iter().map(|summary| summary.unwrap_or_default().join(", "));
     let named = names.chain(std::iter::repeat(String::new())).zip(jobs.into_iter().map(Ok));
     finish_batch(ctx, named.collect(), SubmitArgs::default(), true).await
+}
+
+/// Prints the last line of a batch, which scripts written for Ganeti look for. `failure` gets the
+/// number of failed jobs. Nothing is printed if the jobs were only submitted, planned or tried.
+///
+/// # Errors
+/// The error in `outcome`.
+pub fn print_summary(
+    ctx: &mut Context<'_>,
+    options: &JobArgs,
+    outcome: Result<(), CommandError>,
+    success: &str,
+    failure: impl FnOnce(usize) -> String,
+) -> Result<(), CommandError> {
+    if options.takes_effect() && !options.submit.submit {
+        match outcome.as_ref().map_err(|error| &*error.error) {
+            Ok(()) => ctx.print_line(success)?,
+            Err(Failure::SomeJobs { n_failed, .. }) => ctx.print_line(&failure(*n_failed))?,
+            Err(_) => {}
+        }
+    }
+    outcome
 }
 
 /// The object name and the submission result of each job in a batch.

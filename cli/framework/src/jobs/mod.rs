@@ -9,8 +9,8 @@ mod progress_bar;
 mod status_line;
 
 pub use many::{
-    NamedSubmissions, finish_batch, follow_submitted, run_many, run_many_jobs, run_quietly,
-    run_with_follow_ups,
+    NamedSubmissions, finish_batch, follow_submitted, print_summary, run_many, run_many_jobs,
+    run_quietly, run_with_follow_ups,
 };
 pub use one::{run_job, run_modify, run_one, run_op, run_query};
 pub use plan::change_line;
