@@ -10,7 +10,9 @@ use gantry_framework::parse::arguments::{
 };
 use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::parse_nic_overrides;
-use gantry_framework::parse::params::{parse_backend_overrides, parse_hypervisor_overrides};
+use gantry_framework::parse::params::{
+    ParamsError, parse_backend_overrides, parse_hypervisor_defaults,
+};
 use gantry_model::config::{JobPlacement, MasterIpChoice};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::DefaultsChange;
@@ -104,17 +106,14 @@ fn check_no_default(pairs: &KeyValues) -> Result<(), CommandError> {
     let is_default = |value: &KeyValue| matches!(value, KeyValue::Text(text) if text == "default");
     match pairs.iter().find(|(_, value)| is_default(value)) {
         None => Ok(()),
-        Some((name, _)) => Err(CommandError::argument(format!(
-            "{name}=default is not possible: this command changes the default; give a value"
-        ))),
+        Some((name, _)) => Err(ParamsError::NoDefault(name.clone()).into()),
     }
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let plain = [&args.nic_parameters, &args.backend_parameters];
     let plain = plain.into_iter().flatten().map(|KeyValuesArgument(pairs)| pairs);
-    let hypervisor = args.hypervisor_parameters.iter().map(|(_, pairs)| pairs);
-    for pairs in plain.chain(hypervisor) {
+    for pairs in plain {
         check_no_default(pairs)?;
     }
     let op = ClusterSetParams {
@@ -166,7 +165,7 @@ fn parse_hypervisor_changes(
 ) -> Result<Option<DefaultsChange>, CommandError> {
     let mut change = DefaultsChange::default();
     for (name, pairs) in options {
-        if let Some(previous) = change.put(parse_hypervisor_overrides(name, pairs)?) {
+        if let Some(previous) = change.put(parse_hypervisor_defaults(name, pairs)?) {
             let kind = previous.kind();
             let text = format!("-H is given twice for {kind}: give its parameters in one list");
             return Err(CommandError::argument(text));

@@ -247,7 +247,9 @@ fn params_text(error: &ParamsError) -> String {
             format!("Parameter Error: {error}. error: it is not {}", source.expected)
         }
         ParamsError::NoValue(_) | ParamsError::Removed(_) => format!("Parameter Error: {error}"),
-        ParamsError::Hypervisor { .. } => wrong_input_text(&error.to_string()),
+        ParamsError::Hypervisor { .. } | ParamsError::NoDefault(_) => {
+            wrong_input_text(&error.to_string())
+        }
     }
 }
 

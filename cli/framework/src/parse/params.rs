@@ -41,6 +41,9 @@ pub enum ParamsError {
     /// A parameter that is not a boolean was given without a value.
     #[error("parameter {0} needs a value: {0}=VALUE")]
     NoValue(String),
+    /// `default` was given for a parameter of the cluster.
+    #[error("{0}=default is not possible: this command changes the default; give a value")]
+    NoDefault(String),
     /// `-name` was given for a new object, which has no value to remove.
     #[error("parameter {0} cannot be removed from something that is being created")]
     Removed(String),
@@ -132,6 +135,26 @@ pub fn parse_hypervisor_overrides(
         if let Some(text) = value_text(kind.specs(), name, value)? {
             overrides.set(name, &text).map_err(ParamsError::Param)?;
         }
+    }
+    Ok(overrides)
+}
+
+/// Parses the cluster's own parameters of a hypervisor. There is no default to return to, so
+/// `default` is only accepted where it is one of the choices, as in `disk_cache=default`.
+///
+/// # Errors
+/// A [`ParamsError`] if the hypervisor, a parameter name or a value is invalid.
+pub fn parse_hypervisor_defaults(
+    name: &str,
+    pairs: &KeyValues,
+) -> Result<HvOverrides, ParamsError> {
+    let mut overrides = parse_hypervisor_overrides(name, pairs)?;
+    for (name, _) in pairs.iter().filter(|(_, value)| is_reset(value)) {
+        let spec = overrides.kind().specs().iter().find(|spec| spec.name == name);
+        if spec.is_none_or(|spec| spec.default.to_text() != DEFAULT) {
+            return Err(ParamsError::NoDefault(name.clone()));
+        }
+        overrides.set(name, DEFAULT).map_err(ParamsError::Param)?;
     }
     Ok(overrides)
 }
