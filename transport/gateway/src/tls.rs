@@ -10,6 +10,7 @@ use gantry_model::messages::{QueryThisNode, local_path};
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::TlsAcceptor;
 
 use crate::GatewayError;
@@ -56,12 +57,19 @@ impl Tls {
 }
 
 fn build_acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
-    let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let key = provider.key_provider.load_private_key(PrivateKeyDer::from_pem_slice(pem)?)?;
+    // rustls would compare the keys too, but cannot parse the X.509 version 1 that Ganeti writes.
+    let (_, certificate) =
+        x509_parser::parse_x509_certificate(chain.first().ok_or("no certificate found")?)?;
+    if key.public_key().as_deref() != Some(certificate.public_key().raw) {
+        return Err("the key does not belong to the first certificate".into());
+    }
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(pem)?)?;
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))));
     config.send_tls13_tickets = 1;
     Ok(Arc::new(config).into())
 }
