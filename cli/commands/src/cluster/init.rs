@@ -118,6 +118,10 @@ fn parse_mac_prefix(text: &str) -> Result<String, ParseError> {
     }
 }
 
+fn without_final_slash(path: PathBuf) -> PathBuf {
+    path.components().collect()
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();
     for note in args.settings.ignored_option_notes(&args.enabled_disk_templates) {
@@ -137,8 +141,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         node_name: args.node_name,
         address: args.address,
         enabled_disk_templates: args.enabled_disk_templates,
-        file_storage_dir: args.file_storage_dir,
-        shared_file_storage_dir: args.shared_file_storage_dir,
+        file_storage_dir: args.file_storage_dir.map(without_final_slash),
+        shared_file_storage_dir: without_final_slash(args.shared_file_storage_dir),
         mac_prefix: args.mac_prefix,
         candidate_pool_size: args.candidate_pool_size,
     };

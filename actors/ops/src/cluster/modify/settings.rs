@@ -228,7 +228,8 @@ fn check_names_and_paths(op: &ClusterSetParams) -> Result<(), Fault> {
         ("shared_file_storage_dir", &op.shared_file_storage_dir),
     ];
     for (field, path) in directories {
-        let is_valid = |path: &&String| is_normalized_abs_path(path.trim_end_matches('/'));
+        let is_valid =
+            |path: &&String| path.is_empty() || is_normalized_abs_path(path.trim_end_matches('/'));
         if let Some(path) = path.as_ref().filter(|path| !is_valid(path)) {
             return Err(wrong_input(format!("{field}: {path:?} is not an absolute path")));
         }

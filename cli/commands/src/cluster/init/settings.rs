@@ -172,10 +172,10 @@ pub(in crate::cluster) struct SettingChangeArgs {
     )]
     maintain_node_health: Option<Choice>,
     /// Directory for new disks of template `file`; each node must list it in file-storage-paths
-    #[arg(long, value_name = "DIR", value_parser = parse_directory)]
+    #[arg(long, value_name = "DIR", value_parser = parse_optional_directory)]
     file_storage_dir: Option<String>,
     /// Directory for new disks of template `sharedfile`; it must be listed in the same way
-    #[arg(long, value_name = "DIR", value_parser = parse_directory)]
+    #[arg(long, value_name = "DIR", value_parser = parse_optional_directory)]
     shared_file_storage_dir: Option<String>,
     #[arg(
         long,
@@ -289,11 +289,17 @@ fn compression_tools(input: &[String]) -> Vec<String> {
 pub(super) struct UidPool(Vec<(u32, u32)>);
 
 fn parse_directory(text: &str) -> Result<String, ParseError> {
-    if is_normalized_abs_path(text) {
-        Ok(text.to_owned())
+    let path = text.trim_end_matches('/');
+    if is_normalized_abs_path(path) {
+        Ok(path.to_owned())
     } else {
         Err(ParseError::new("directory", text, "an absolute path without . and .."))
     }
+}
+
+/// An empty value unsets the directory of a template that is not enabled.
+fn parse_optional_directory(text: &str) -> Result<String, ParseError> {
+    if text.is_empty() { Ok(String::new()) } else { parse_directory(text) }
 }
 
 /// Parses a volume group name. An empty name means no volume group.
