@@ -27,9 +27,6 @@ fn tag_fault(error: &TagError) -> Fault {
 }
 
 fn check_arguments(tags: &[String]) -> Result<(), Fault> {
-    if tags.is_empty() {
-        return Err(Fault::new(FaultCode::WrongInput, "no tags are given"));
-    }
     check_tags(tags).map_err(|error| tag_fault(&error))
 }
 

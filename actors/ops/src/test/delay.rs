@@ -36,11 +36,8 @@ impl LogicalUnit for TestDelay {
         if self.duration.0 > DELAY_MAX {
             return refuse(format!("the duration exceeds {} seconds", DELAY_MAX.0 / 1000));
         }
-        if !self.on_master && self.on_nodes.is_empty() {
-            return refuse("neither the master nor a node is to wait".into());
-        }
         let per_round = self.on_nodes.len() as u64 + u64::from(self.on_master);
-        if per_round * u64::from(self.repeat.max(1)) > u64::from(STEPS_MAX) {
+        if per_round.max(1) * u64::from(self.repeat.max(1)) > u64::from(STEPS_MAX) {
             return refuse(format!("more than {STEPS_MAX} waits in one opcode"));
         }
         Ok(())

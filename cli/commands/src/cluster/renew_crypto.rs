@@ -37,6 +37,9 @@ pub(crate) struct Args {
     /// Show more details
     #[arg(short, long)]
     verbose: bool,
+    /// Ignored: the command does not use ssh
+    #[arg(long, hide = true)]
+    no_ssh_key_check: bool,
     #[command(flatten)]
     without_meaning: UnsupportedArgs,
     #[command(flatten)]
@@ -65,9 +68,6 @@ struct UnsupportedArgs {
     #[arg(long, hide = true)]
     new_ssh_keys: bool,
     /// Refused, with the reason
-    #[arg(long, hide = true)]
-    no_ssh_key_check: bool,
-    /// Refused, with the reason
     #[arg(long, hide = true, value_name = "BITS")]
     ssh_key_bits: Option<String>,
     /// Refused, with the reason
@@ -89,7 +89,6 @@ impl UnsupportedArgs {
             (self.spice_certificate.is_some(), "--spice-certificate", NO_SPICE),
             (self.spice_ca_certificate.is_some(), "--spice-ca-certificate", NO_SPICE),
             (self.new_ssh_keys, "--new-ssh-keys", NO_SSH),
-            (self.no_ssh_key_check, "--no-ssh-key-check", NO_SSH),
             (self.ssh_key_bits.is_some(), "--ssh-key-bits", NO_SSH),
             (self.ssh_key_type.is_some(), "--ssh-key-type", NO_SSH),
         ]

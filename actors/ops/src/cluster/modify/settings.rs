@@ -45,6 +45,12 @@ fn set_or_remove(field: &mut Option<String>, value: &Option<String>) {
     set(field, &value.as_ref().map(|text| Some(text.clone()).filter(|text| !text.is_empty())));
 }
 
+/// Keeps the order, because the first entry is the default.
+fn without_repeats<T: Copy + Ord>(list: &[T]) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    list.iter().copied().filter(|entry| seen.insert(*entry)).collect()
+}
+
 /// Returns a copy of `old` with the opcode's settings applied.
 pub(super) fn apply(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fault> {
     check_lists(op)?;
@@ -54,8 +60,11 @@ pub(super) fn apply(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fau
     set(&mut new.max_running_jobs, &op.max_running_jobs);
     set(&mut new.max_jobs_per_user, &op.max_jobs_per_user);
     set(&mut new.max_tracked_jobs, &op.max_tracked_jobs);
-    set(&mut new.enabled_hypervisors, &op.enabled_hypervisors);
-    set(&mut new.enabled_disk_templates, &op.enabled_disk_templates);
+    set(&mut new.enabled_hypervisors, &op.enabled_hypervisors.as_deref().map(without_repeats));
+    set(
+        &mut new.enabled_disk_templates,
+        &op.enabled_disk_templates.as_deref().map(without_repeats),
+    );
     set(&mut new.mac_prefix, &op.mac_prefix.map(|prefix| prefix.to_string()));
     let trim_slashes = |path: &String| path.trim_end_matches('/').to_owned();
     set(&mut new.file_storage_dir, &op.file_storage_dir.as_ref().map(trim_slashes));
@@ -193,17 +202,12 @@ fn change_os(op: &ClusterSetParams, settings: &mut OsSettings) -> Result<(), Fau
 }
 
 fn check_lists(op: &ClusterSetParams) -> Result<(), Fault> {
-    fn check<T: Ord>(field: &str, list: Option<&Vec<T>>) -> Result<(), Fault> {
-        match list.map(|entries| (entries.len(), entries.iter().collect::<BTreeSet<_>>().len())) {
-            Some((0, _)) => Err(wrong_input(format!("{field} must not be empty"))),
-            Some((n_entries, n_distinct)) if n_entries > n_distinct => {
-                Err(wrong_input(format!("{field} has an entry twice")))
-            }
-            _ => Ok(()),
-        }
+    if op.enabled_hypervisors.as_ref().is_some_and(Vec::is_empty) {
+        return Err(wrong_input("enabled_hypervisors must not be empty"));
     }
-    check("enabled_hypervisors", op.enabled_hypervisors.as_ref())?;
-    check("enabled_disk_templates", op.enabled_disk_templates.as_ref())?;
+    if op.enabled_disk_templates.as_ref().is_some_and(Vec::is_empty) {
+        return Err(wrong_input("enabled_disk_templates must not be empty"));
+    }
     let pools =
         [("uid_pool", &op.uid_pool), ("add_uids", &op.add_uids), ("remove_uids", &op.remove_uids)];
     for (field, ranges) in pools {

@@ -54,7 +54,6 @@ fn invalid_tag_is_rejected_at_submission() {
     };
     assert_eq!(arguments(vec!["a b".into()]).0, FaultCode::InvalidTag);
     assert_eq!(arguments(vec!["a".repeat(129)]).0, FaultCode::InvalidTag);
-    assert_eq!(arguments(Vec::new()), (FaultCode::WrongInput, "no tags are given".into()));
 }
 
 // covers: S198
