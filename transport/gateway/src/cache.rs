@@ -95,12 +95,34 @@ impl<T: Clone + Send + 'static> TtlCache<T> {
         max_age: Duration,
         compute: impl Future<Output = ApiResult<T>> + Send + 'static,
     ) -> ApiResult<T> {
+        self.get_or_compute(max_age, Duration::ZERO, compute).await
+    }
+
+    /// Returns a result that is not older than this call. Computations begin at least `interval`
+    /// apart, and the requests that arrive meanwhile share the next one.
+    pub(crate) async fn get_throttled(
+        &self,
+        interval: Duration,
+        compute: impl Future<Output = ApiResult<T>> + Send + 'static,
+    ) -> ApiResult<T> {
+        self.get_or_compute(Duration::ZERO, interval, compute).await
+    }
+
+    async fn get_or_compute(
+        &self,
+        max_age: Duration,
+        interval: Duration,
+        compute: impl Future<Output = ApiResult<T>> + Send + 'static,
+    ) -> ApiResult<T> {
         let arrived = Instant::now();
         let mut entry = Arc::clone(&self.0).lock_owned().await;
         if let Some((_, result)) =
             entry.as_ref().filter(|(started, _)| *started + max_age > arrived)
         {
             return result.clone();
+        }
+        if let Some((started, _)) = entry.as_ref().filter(|_| !interval.is_zero()) {
+            tokio::time::sleep_until(*started + interval).await;
         }
         let task = async move {
             let started = Instant::now();
@@ -126,6 +148,16 @@ mod tests {
         let slow = tokio::time::sleep(AGE / 2).map(|()| Ok("first"));
         assert_eq!(recent.get(AGE, slow).now_or_never(), None);
         assert_eq!(recent.get(AGE, async { Ok("second") }).await, Ok("first"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_throttled_request_waits_for_a_new_value() {
+        let recent = TtlCache::default();
+        let start = Instant::now();
+        for value in [1, 2] {
+            assert_eq!(recent.get_throttled(AGE, async move { Ok(value) }).await, Ok(value));
+        }
+        assert_eq!(start.elapsed(), AGE);
     }
 
     #[tokio::test(start_paused = true)]

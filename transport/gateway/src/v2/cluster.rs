@@ -10,9 +10,9 @@ use crate::call::Call;
 use crate::response::{ApiError, ApiResult, python_json_response};
 use crate::tables::{self, items, text};
 
-/// How long the list of OS definitions is cached. Listing them runs a job on all nodes, and anyone
-/// may request it. A higher value delays showing a newly installed definition.
-const OS_CACHE_TTL: Duration = Duration::from_secs(2);
+/// The shortest time between two listings of the OS definitions. Each runs a job on all nodes, and
+/// anyone may request it. A higher value makes a second request wait longer.
+const OS_LISTING_INTERVAL: Duration = Duration::from_secs(1);
 
 const OS_FIELDS: [&str; 8] =
     ["name", "valid", "variants", "parameters", "api_versions", "blacklisted", "hidden", "trusted"];
@@ -60,7 +60,7 @@ async fn query_os_definitions(call: &Call) -> ApiResult<Value> {
         };
         Ok(items(&rows).iter().map(object).collect())
     };
-    call.gateway.caches.operating_systems.get(OS_CACHE_TTL, fetch).await
+    call.gateway.caches.operating_systems.get_throttled(OS_LISTING_INTERVAL, fetch).await
 }
 
 /// Returns the OS names that a new instance can use, one per variant.
