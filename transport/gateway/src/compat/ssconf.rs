@@ -22,6 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// while jobs keep changing the configuration.
 const DELAY_FACTOR: u32 = 100;
 
+/// Scripts written for Ganeti expect a change in the files within five seconds.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(3);
+
 type Files = BTreeMap<String, Vec<String>>;
 
 /// Formats a value as Python does, except that null becomes an empty string.
@@ -154,7 +157,7 @@ pub(crate) async fn start(
             if let Err(error) = update.await {
                 tracing::warn!(reason = error.text, "the ssconf files may be out of date");
             }
-            delay = (started.elapsed() * DELAY_FACTOR).clamp(POLL_INTERVAL, 10 * POLL_INTERVAL);
+            delay = (started.elapsed() * DELAY_FACTOR).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
         }
     })
 }
