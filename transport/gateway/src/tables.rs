@@ -8,9 +8,7 @@ use gantry_model::config::job_filters::JobFilter;
 use gantry_model::ids::{FilterUuid, JobId};
 use gantry_model::messages::{ChangeQueue, Fields, QueryTable, WaitJob, cluster_path};
 use gantry_model::opcodes::{BackupQuery, JobStatus};
-use gantry_model::query::{
-    Cell, Comparison, FieldDef, FieldKind, Filter, FilterValue, Resource, Table,
-};
+use gantry_model::query::{Cell, Comparison, FieldDef, Filter, FilterValue, Resource, Table};
 use gantry_model::units::Millis;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -108,21 +106,6 @@ fn parse_resource(word: &str) -> ApiResult<Resource> {
     Resource::from_name(word).ok_or_else(|| ApiError::bad_request(text()))
 }
 
-fn export_fields(names: &[String]) -> Fields {
-    let known = ["export".to_owned(), "node".to_owned()];
-    let names = if names.is_empty() { &known } else { names };
-    let field = |name: &String| {
-        let (title, doc) = match name.as_str() {
-            "node" => ("Node", "Node name"),
-            "export" => ("Export", "Export name"),
-            _ => return FieldDef::unknown(name),
-        };
-        FieldDef { name: name.clone(), title: title.into(), kind: FieldKind::Text, doc: doc.into() }
-    };
-    let unknown_fields = names.iter().filter(|name| !known.contains(name)).cloned().collect();
-    Fields { fields: names.iter().map(field).collect(), unknown_fields }
-}
-
 /// Lists exports. This needs a job, because only the nodes know their exports.
 pub(crate) async fn list_exports(
     client: &Client,
@@ -135,7 +118,7 @@ pub(crate) async fn list_exports(
         BackupQuery { nodes: nodes.map_err(ApiError::bad_request)? },
     )
     .await?;
-    let Fields { fields, unknown_fields } = export_fields(fields);
+    let Fields { fields, unknown_fields } = Fields::of_exports(fields);
     let row = |pair: &Value| {
         let cell = |field: &FieldDef| match field.name.as_str() {
             "node" => Cell::Value(pair[0].clone()),
@@ -174,7 +157,7 @@ pub(crate) async fn query_fields(
     names: Vec<String>,
 ) -> ApiResult<Value> {
     Ok(compat::fields_json(&match kind {
-        "export" => export_fields(&names),
+        "export" => Fields::of_exports(&names),
         _ => client.query_fields(parse_resource(kind)?, &names).await?,
     }))
 }

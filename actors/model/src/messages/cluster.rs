@@ -16,7 +16,7 @@ use crate::levels::{LevelStatus, Levels};
 use crate::messages::WaitReason;
 use crate::names::NodeName;
 use crate::opcodes::{JobStatus, NewJob};
-use crate::query::{FieldDef, Filter, Pattern, Resource, Table, TableCursor};
+use crate::query::{FieldDef, FieldKind, Filter, Pattern, Resource, Table, TableCursor};
 use crate::reasons::Reason;
 use crate::rpc::report::ReportEvent;
 use crate::units::{Millis, Timestamp};
@@ -82,6 +82,31 @@ pub struct Fields {
     pub fields: Vec<FieldDef>,
     /// The requested names that do not exist.
     pub unknown_fields: Vec<String>,
+}
+
+impl Fields {
+    /// Describes the named fields of exports, or all of them. Only the nodes know their exports, so
+    /// the master has no table of them.
+    #[must_use]
+    pub fn of_exports(names: &[String]) -> Self {
+        let known = ["export".to_owned(), "node".to_owned()];
+        let names = if names.is_empty() { &known } else { names };
+        let field = |name: &String| {
+            let (title, doc) = match name.as_str() {
+                "node" => ("Node", "Node name"),
+                "export" => ("Export", "Export name"),
+                _ => return FieldDef::unknown(name),
+            };
+            FieldDef {
+                name: name.clone(),
+                title: title.into(),
+                kind: FieldKind::Text,
+                doc: doc.into(),
+            }
+        };
+        let unknown_fields = names.iter().filter(|name| !known.contains(name)).cloned().collect();
+        Self { fields: names.iter().map(field).collect(), unknown_fields }
+    }
 }
 
 /// Maximum number of full job records in one answer. A job with a few hundred steps has 100 KiB. A

@@ -3,14 +3,14 @@
 pub mod columns;
 pub mod rows;
 
-use gantry_model::messages::QueryTable;
+use gantry_model::messages::{Fields, QueryTable};
 use gantry_model::query::{FieldDef, FieldKind, Filter, Resource, Table};
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::text::elide_long_words;
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::{FieldsArgs, ListArgs, UnitsArgs};
+use crate::options::{FieldsArgs, HeaderArgs, ListArgs, UnitsArgs};
 use crate::output::cells::{ListStyle, format_query_table};
 use crate::output::json::table_document;
 use crate::output::table::{Column, format_table};
@@ -94,9 +94,20 @@ pub async fn list_fields(
     resource: Resource,
     fields_args: &FieldsArgs,
 ) -> Result<(), CommandError> {
-    let FieldsArgs { fields: names, headers: args } = fields_args;
     ctx.record_typed_names(resource, &[]);
-    let answer = ctx.client().await?.query_fields(resource, names).await?;
+    let answer = ctx.client().await?.query_fields(resource, &fields_args.fields).await?;
+    show_fields(ctx, answer, &fields_args.headers)
+}
+
+/// Prints the definitions of fields.
+///
+/// # Errors
+/// As for [`list_fields`].
+pub fn show_fields(
+    ctx: &mut Context<'_>,
+    answer: Fields,
+    args: &HeaderArgs,
+) -> Result<(), CommandError> {
     warn_unknown(ctx, &answer.unknown_fields)?;
     let kind = |field: &FieldDef| {
         if answer.unknown_fields.contains(&field.name) { "Unknown" } else { kind_name(field.kind) }
