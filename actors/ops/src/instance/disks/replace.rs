@@ -6,7 +6,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Disk, Instance, Node};
+use gantry_model::config::{Disk, Instance, MirrorRole, Node};
 use gantry_model::deltas::{Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -295,6 +295,21 @@ impl LogicalUnit for InstanceReplaceDisks {
     }
 }
 
+/// A replica notices that its storage has failed only while it is in use.
+fn check_active(instance: &Instance, facts: &Facts) -> Result<(), Fault> {
+    let is_open = |disk| {
+        let replica = facts.answer(instance.primary, &TypedQuery::mirror(disk));
+        replica.is_some_and(|replica| replica.role == Some(MirrorRole::Primary))
+    };
+    if instance.volumes(instance.primary).into_iter().all(is_open) {
+        return Ok(());
+    }
+    Err(wrong_state(format!(
+        "the disks are not active, so no failure can be seen; run `gnt-instance activate-disks {}`",
+        instance.name
+    )))
+}
+
 fn plan_renewal(
     op: &InstanceReplaceDisks,
     state: &ClusterState,
@@ -321,6 +336,7 @@ fn plan_renewal(
     let (node, disks, failed, other_failed) =
         match (op.mode, primary_failed.is_empty(), secondary_failed.is_empty()) {
             (ReplaceMode::Auto, true, true) => {
+                check_active(instance, facts)?;
                 lines.push(format!("No disks need replacement for instance '{}'", instance.name));
                 return Ok(Replacement::Nothing);
             }

@@ -109,8 +109,13 @@ fn change_offline(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> 
             )));
         }
         (Some(true), _) => AdminState::Offline,
-        (Some(false), AdminState::Offline) => AdminState::Down,
-        (Some(false), current) => current,
+        (Some(false), AdminState::Up) => {
+            let name = &plan.old.name;
+            return Err(wrong_state(format!(
+                "Instance '{name}' is marked to be up, so it is not offline"
+            )));
+        }
+        (Some(false), _) => AdminState::Down,
     };
     plan.report_param("admin_state", plan.new.admin_state.as_str());
     Ok(())
