@@ -74,3 +74,9 @@ opcode! {
         pattern: String,
     }
 }
+
+impl InstanceQueryData {
+    /// Maximum number of instances in one result, which is stored in the log. Each takes about
+    /// 4 KiB.
+    pub const INSTANCES_MAX: usize = 1_000;
+}

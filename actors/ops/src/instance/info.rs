@@ -18,9 +18,6 @@ use crate::read_only::ReadOnlyOpcode;
 use crate::steps::guest;
 use crate::wrong_input;
 
-/// Maximum number of instances in one result, which is stored in the log. Each takes about 4 KiB.
-const INSTANCES_MAX: usize = 1_000;
-
 /// The major number of DRBD's devices.
 const DRBD_MAJOR: u32 = 147;
 
@@ -64,8 +61,9 @@ fn selected_instances<'a>(
         named.collect::<Result<_, _>>()?
     };
     let count = instances.len();
-    if count > INSTANCES_MAX {
-        let text = format!("instances: {count} are too many; name at most {INSTANCES_MAX}");
+    let max = InstanceQueryData::INSTANCES_MAX;
+    if count > max {
+        let text = format!("instances: {count} are too many; name at most {max}");
         return Err(wrong_input(text));
     }
     Ok(instances)
@@ -153,7 +151,7 @@ fn describe_instance(
     info["disks"] = instance
         .disks
         .iter()
-        .map(|config| describe_disk(state, instance, config, replicas))
+        .map(|config| describe_disk(state, instance, config, is_running == Some(true), replicas))
         .collect();
     Ok(info)
 }
@@ -162,6 +160,7 @@ fn describe_disk(
     state: &ClusterState,
     instance: &Instance,
     disk: &Disk,
+    is_running: bool,
     replicas: &Replicas,
 ) -> Value {
     let id = Value::from_iter(disk.location.id().into_iter().map(|(_, part)| part));
@@ -175,6 +174,9 @@ fn describe_disk(
         if disk.template().is_mirrored() {
             // This disk has no DRBD device, so Ganeti's tools must not mistake it for DRBD.
             info["dev_type"] = json!(disk.template());
+        }
+        if let Some(path) = local_path(disk).filter(|_| is_running) {
+            info["pstatus"] = json!([path, null, null, null, null, false, 1]);
         }
         return info;
     };
@@ -200,6 +202,14 @@ fn describe_disk(
     info["children"] = disk.location.logical_volumes().into_iter().map(child).collect();
     info["children"][0]["size"] = json!(disk.size);
     info
+}
+
+/// The file or device of a disk that is not mirrored, unless only its node knows it.
+fn local_path(disk: &Disk) -> Option<String> {
+    if let [(group, name)] = disk.location.logical_volumes()[..] {
+        return Some(format!("/dev/{group}/{name}"));
+    }
+    disk.location.id().into_iter().map(|(_, part)| part).find(|part| part.starts_with('/'))
 }
 
 /// Returns Ganeti's block device status: path, major, minor, percent synchronized, seconds left,

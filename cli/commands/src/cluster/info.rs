@@ -305,7 +305,12 @@ fn disk_parameters(cluster: &Cluster) -> Info {
         let parameters = cluster.settings.diskparams.filled_json(name);
         let entry = match Info::json(&parameters) {
             Info::Map(entries) if !entries.is_empty() => Info::Map(entries),
-            Info::Map(_) | Info::Text(_) | Info::Inherited(_) | Info::List(_) => none(),
+            Info::Map(_)
+            | Info::Inline(_)
+            | Info::Padded(..)
+            | Info::Text(_)
+            | Info::Inherited(_)
+            | Info::List(_) => none(),
         };
         (name, entry)
     });

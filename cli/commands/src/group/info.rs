@@ -129,7 +129,7 @@ fn policy_info(defaults: Defaults<'_>, group: &NodeGroup) -> Info {
 fn mark_as_default(info: &mut Info) {
     match info {
         Info::Text(text) => *info = Info::Inherited(std::mem::take(text)),
-        Info::Inherited(_) => {}
+        Info::Inline(_) | Info::Padded(..) | Info::Inherited(_) => {}
         Info::List(items) => items.iter_mut().for_each(mark_as_default),
         Info::Map(entries) => entries.iter_mut().for_each(|(_, value)| mark_as_default(value)),
     }

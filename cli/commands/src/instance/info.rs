@@ -27,6 +27,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::details::{Configuration, GuestEvent, LastLocalAction, LiveState};
+use super::disk_info::{ReplicaStatuses, disk_info};
 use super::display::Display;
 
 /// Show all details of instances
@@ -80,10 +81,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let answers: Vec<_> =
         futures_util::stream::iter(queries).buffered(CONCURRENT_AGENT_QUERIES).collect().await;
+    let replicas = ReplicaStatuses::query(ctx, &instances, &states).await?;
     let now = (ctx.io.now)();
     let mut trees = Vec::new();
     for (index, (instance, addresses)) in instances.iter().zip(answers).enumerate() {
-        trees.push(instance_info(instance, states.get(index), addresses, now, &zone));
+        trees.push(instance_info(instance, states.get(index), &replicas, addresses, now, &zone));
     }
     ctx.print(&args.roman.apply(Info::List(trees)).to_text())
 }
@@ -104,7 +106,7 @@ fn is_enabled(instance: &Configuration, hypervisor_parameter: &str) -> bool {
     instance.hvparams.get(hypervisor_parameter) == Some(&Value::Bool(true))
 }
 
-fn is_running(live: Option<&LiveState>) -> bool {
+pub(super) fn is_running(live: Option<&LiveState>) -> bool {
     live.is_some_and(|live| live.runs == Some(true))
 }
 
@@ -152,6 +154,7 @@ fn backup_entries(live: &LiveState, now: Timestamp, zone: &TimeZone) -> Vec<(&'s
 fn instance_info(
     instance: &Configuration,
     live: Option<&LiveState>,
+    replicas: &ReplicaStatuses,
     addresses: Option<String>,
     now: Timestamp,
     zone: &TimeZone,
@@ -213,8 +216,9 @@ fn instance_info(
     if let Some(addresses) = addresses {
         entries.push(("Addresses in the guest", Info::text(addresses)));
     }
-    let disks =
-        (0..instance.disk_sizes.len()).map(|index| disk_info(instance, live, index)).collect();
+    let disks = (0..instance.disk_sizes.len())
+        .map(|index| disk_info(instance, live, replicas, index))
+        .collect();
     entries.push(("Disk template", Info::text(instance.disk_template)));
     entries.push(("Disks", Info::List(disks)));
     for (title, medium) in super::cdrom::drives(&instance.hvparams) {
@@ -317,7 +321,7 @@ fn backend_parameters(instance: &Configuration) -> Info {
 }
 
 /// Returns the item at `index` if it exists and is set.
-fn item<T>(list: &[Option<T>], index: usize) -> Option<&T> {
+pub(super) fn item<T>(list: &[Option<T>], index: usize) -> Option<&T> {
     list.get(index)?.as_ref()
 }
 
@@ -350,72 +354,9 @@ fn nic_info(instance: &Configuration, index: usize) -> Info {
     Info::Map(rows.into_iter().map(|(key, text)| (key.to_owned(), Info::Text(text))).collect())
 }
 
-/// The positions of the port and the minor in the logical id of a DRBD disk.
-const DRBD_PORT_INDEX: usize = 4;
-const DRBD_MINOR_INDEX: usize = 5;
-
-fn disk_info(instance: &Configuration, live: Option<&LiveState>, index: usize) -> Info {
-    let template = instance.disk_template;
-    let title = format!("disk/{index}");
-    let size = format_size(instance.disk_sizes[index], Unit::H);
-    let mut rows = vec![(title.as_str(), format!("{template}, size {size}"))];
-    let problems = live.and_then(|live| live.disk_problems.as_deref()).unwrap_or_default();
-    if let Some(problem) = item(problems, index) {
-        rows.push(("problem", problem.clone()));
-    }
-    rows.push(("access mode", or_none(instance.disk_modes.get(index).map(|mode| mode.as_str()))));
-    if let Some(id) = item(&instance.disk_logical_ids, index) {
-        rows.push(("logical_id", python_repr(&json!(id))));
-        let drbd_field =
-            |position: usize| id.get(position).filter(|_| template == DiskTemplate::Drbd);
-        if let Some(port) = drbd_field(DRBD_PORT_INDEX) {
-            rows.push(("port", port.clone()));
-        }
-        // The device exists as long as the guest runs.
-        if is_running(live)
-            && let Some(path) = disk_path(template, id)
-        {
-            let minor = drbd_field(DRBD_MINOR_INDEX);
-            let numbers = minor.map_or("N/A:N/A".to_owned(), |minor| format!("147:{minor}"));
-            rows.push(("on primary", format!("{path} ({numbers})")));
-        }
-    }
-    rows.push(("name", or_none(item(&instance.disk_names, index))));
-    rows.push(("UUID", or_none(instance.disk_uuids.get(index))));
-    if let Some(slot) = item(instance.disk_slots.as_deref().unwrap_or_default(), index) {
-        rows.push(("bus address", slot.clone()));
-    }
-    if let Some(serial) = item(instance.disk_serials.as_deref().unwrap_or_default(), index) {
-        rows.push(("serial", serial.clone()));
-    }
-    Info::Map(rows.into_iter().map(|(key, text)| (key.to_owned(), Info::Text(text))).collect())
-}
-
-/// Derives the path of a disk on its node from the logical id, which is typically a volume group
-/// and a volume, or a driver and a file.
-fn disk_path(template: DiskTemplate, logical_id: &[String]) -> Option<String> {
-    let part = |index: usize| logical_id.get(index);
-    match template {
-        DiskTemplate::Plain | DiskTemplate::Thin => Some(format!("/dev/{}/{}", part(0)?, part(1)?)),
-        DiskTemplate::Drbd => Some(format!("/dev/drbd{}", part(DRBD_MINOR_INDEX)?)),
-        // Only the node knows where it has attached these disks.
-        DiskTemplate::Rbd | DiskTemplate::Ext => None,
-        _ => part(1).cloned(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    // covers: C66
-    #[test]
-    fn a_volume_is_shown_as_its_device() {
-        let id = ["xenvg", "disk0"].map(String::from);
-        assert_eq!(disk_path(DiskTemplate::Plain, &id).as_deref(), Some("/dev/xenvg/disk0"));
-        let id = ["file:loop", "/srv/disk0"].map(String::from);
-        assert_eq!(disk_path(DiskTemplate::File, &id).as_deref(), Some("/srv/disk0"));
-    }
 
     #[test]
     fn the_state_includes_the_guests_fault() {

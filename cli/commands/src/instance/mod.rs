@@ -10,6 +10,7 @@ mod console;
 mod console_io;
 mod deactivate_disks;
 mod details;
+mod disk_info;
 mod display;
 mod failover;
 mod grow_disk;

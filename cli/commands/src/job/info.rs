@@ -78,8 +78,7 @@ async fn fetch_jobs(
 /// Builds the entry for a timestamp of a job or opcode, padded so that times align as in Ganeti.
 fn time_entry(title: &str, value: &str) -> (String, Info) {
     const WIDTH: usize = "Processing start".len();
-    let padding = " ".repeat(WIDTH.saturating_sub(title.len()));
-    (title.to_owned(), Info::Text(format!("{padding}{value}")))
+    (title.to_owned(), Info::Padded(WIDTH.saturating_sub(title.len()), value.to_owned()))
 }
 
 fn job_info(job: &JobRecord, waits_for: Option<String>, zone: &TimeZone) -> Info {

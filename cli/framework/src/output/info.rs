@@ -13,6 +13,7 @@ use jiff::tz::TimeZone;
 use serde_json::Value;
 
 use super::escape::escape_controls;
+use super::python::python_repr;
 use super::roman::to_roman;
 use super::time::format_time;
 
@@ -23,8 +24,12 @@ const INDENT: &str = "  ";
 pub enum Info {
     /// A leaf.
     Text(String),
+    /// A leaf after this many spaces, which align it with its neighbours.
+    Padded(usize, String),
     /// A leaf whose value is not set on the object itself, written as `default (VALUE)`.
     Inherited(String),
+    /// A short list on one line, as Python prints it: `['loop', '/srv/disk0']`.
+    Inline(Vec<String>),
     /// Items, each printed after a dash.
     List(Vec<Info>),
     /// Key-value entries, printed in order.
@@ -86,6 +91,7 @@ impl Info {
         match self {
             Self::Text(text) => Self::Text(roman_text(text)),
             Self::Inherited(value) => Self::Inherited(roman_text(value)),
+            Self::Padded(..) | Self::Inline(_) => self,
             Self::List(items) => Self::List(items.into_iter().map(Self::into_roman).collect()),
             Self::Map(entries) => {
                 let roman = |(key, value): (String, Self)| {
@@ -108,7 +114,15 @@ impl Info {
     fn write(&self, out: &mut String, level: usize, after_key: bool) {
         match self {
             Self::Text(text) => write_leaf(out, text),
+            Self::Padded(spaces, text) => {
+                out.push_str(&" ".repeat(*spaces));
+                write_leaf(out, text);
+            }
             Self::Inherited(value) => write_leaf(out, &format!("default ({value})")),
+            Self::Inline(items) => {
+                out.push_str(&python_repr(&Value::from(items.clone())));
+                out.push('\n');
+            }
             Self::List(items) => {
                 let lines = items.iter().map(|item| ("- ".to_owned(), item, false));
                 write_block(out, level, after_key, lines);
@@ -125,10 +139,23 @@ fn roman_text(text: String) -> String {
     text.parse().ok().and_then(to_roman).unwrap_or(text)
 }
 
-/// A YAML parser would read an unescaped newline as structure.
+/// Quotes only what a YAML parser would misread, because other scripts expect Ganeti's lines.
 fn write_leaf(out: &mut String, text: &str) {
-    out.push_str(&escape_controls(text));
+    let text = escape_controls(text);
+    if needs_quotes(&text) {
+        out.push_str(&format!("'{}'", text.replace('\'', "''")));
+    } else {
+        out.push_str(&text);
+    }
     out.push('\n');
+}
+
+fn needs_quotes(text: &str) -> bool {
+    let mut words = text.split([' ', '\t']);
+    text.starts_with(|first| "[]{},&*!|>'\"%@`".contains(first))
+        || matches!(words.clone().next(), Some("-" | "?" | "=" | "<<"))
+        || text != text.trim()
+        || words.any(|word| word.ends_with(':') || word.starts_with('#'))
 }
 
 fn write_block<'a>(
@@ -224,7 +251,7 @@ mod tests {
 
     #[test]
     fn a_leaf_stays_one_line() {
-        assert_eq!(Info::text("a\nb: c").to_text(), "a\\nb: c\n");
+        assert_eq!(Info::text("a\nb: c").to_text(), "'a\\nb: c'\n");
     }
 
     // covers: C218
@@ -233,5 +260,14 @@ mod tests {
         let filled = [("b".to_owned(), "1".to_owned()), ("a".to_owned(), "2".to_owned())];
         let info = parameters_info(&filled, |name| name == "b");
         assert_eq!(info.to_text(), "a: default (2)\nb: 1\n");
+    }
+
+    #[test]
+    fn a_yaml_parser_reads_each_value_as_it_is() {
+        for text in ["a: b", "a #b", "#a", "a:", "- a", "-", "*", "[a", "'a", "it's", " a", "a:b"] {
+            let document = Info::map(vec![("notes", Info::text(text))]).to_text();
+            let parsed = yaml_rust2::YamlLoader::load_from_str(&document).expect("valid");
+            assert_eq!(parsed[0]["notes"].as_str(), Some(text));
+        }
     }
 }

@@ -19,8 +19,8 @@ pub fn effective_parameters(effective: &Parameters, overrides: &Parameters) -> I
 #[must_use]
 pub fn leaf_text(value: &Value) -> String {
     match Info::json(value) {
-        Info::Text(text) | Info::Inherited(text) => text,
-        Info::List(_) | Info::Map(_) => value.to_string(),
+        Info::Text(text) | Info::Padded(_, text) | Info::Inherited(text) => text,
+        Info::Inline(_) | Info::List(_) | Info::Map(_) => value.to_string(),
     }
 }
 
