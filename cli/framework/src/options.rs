@@ -101,6 +101,14 @@ pub struct PriorityArgs {
     pub priority: Priority,
 }
 
+/// `--priority` of a command that is a job only in Ganeti.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct IgnoredPriorityArgs {
+    /// Ignored: the command waits for no locks
+    #[arg(long, value_enum, hide = true)]
+    priority: Option<Priority>,
+}
+
 /// The submission, dry-run and priority options of a command that submits a job.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct JobArgs {

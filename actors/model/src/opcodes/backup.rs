@@ -70,6 +70,9 @@ opcode! {
         /// The instance need not exist any more.
         instance_name: InstanceName,
     }
+    either {
+        instance_uuid: "",
+    }
 }
 
 opcode! {

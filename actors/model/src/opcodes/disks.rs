@@ -81,7 +81,7 @@ opcode! {
         /// Use the primary node's replicas even if they have missed writes. Gantry only.
         ignore_consistency: bool,
     }
-    only {
+    either {
         ignore_size: false,
     }
 }
@@ -118,7 +118,7 @@ opcode! {
         /// Do it even if the policy of the node's group does not allow the instance.
         ignore_ipolicy: bool,
     }
-    only {
+    either {
         ignore_consistency: false,
     }
 }

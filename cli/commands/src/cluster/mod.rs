@@ -52,6 +52,7 @@ pub(crate) enum ClusterCommand {
     VerifyDisks(verify_disks::Args),
     RepairDiskSizes(repair_disk_sizes::Args),
     Getmaster(getmaster::Args),
+    #[command(alias = "masterfailover")]
     MasterFailover(master_failover::Args),
     MasterPing(master_ping::Args),
     ActivateMasterIp(activate_master_ip::Args),

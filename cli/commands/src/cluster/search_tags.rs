@@ -2,6 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::options::IgnoredPriorityArgs;
 use gantry_model::query::Pattern;
 use serde_json::json;
 
@@ -17,6 +18,8 @@ pub(crate) struct Args {
     /// Regular expression
     #[arg(value_name = "PATTERN")]
     pattern: String,
+    #[command(flatten)]
+    priority: IgnoredPriorityArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

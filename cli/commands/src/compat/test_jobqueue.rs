@@ -4,6 +4,7 @@ use gantry_client::Client;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::{BatchPosition, JobEnd, follow};
+use gantry_framework::options::IgnoredPriorityArgs;
 use gantry_model::ids::JobId;
 use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpRequest, TestDelay, TestJqueue};
 use gantry_model::units::Millis;
@@ -21,7 +22,10 @@ const DELAY: Millis = Millis(300);
 ///
 /// Example: gantry debug test-jobqueue
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Args {}
+pub(crate) struct Args {
+    #[command(flatten)]
+    priority: IgnoredPriorityArgs,
+}
 
 pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;

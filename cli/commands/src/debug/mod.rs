@@ -19,6 +19,7 @@ use gantry_framework::error::CommandError;
 pub(crate) enum DebugCommand {
     Delay(delay::Args),
     SubmitJob(submit_job::Args),
+    #[command(alias = "allocator")]
     Iallocator(iallocator::Args),
     Locks(locks::Args),
     Actors(actors::Args),

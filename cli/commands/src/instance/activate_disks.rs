@@ -31,12 +31,15 @@ pub(crate) struct Args {
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
+    /// Ignored: an activation never changes the size of a disk
+    #[arg(long)]
+    ignore_size: bool,
     #[command(flatten)]
     job: JobArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { instance_name, wait_for_sync, ignore_consistency, force, job } = args;
+    let Args { instance_name, wait_for_sync, ignore_consistency, force, job, .. } = args;
     if ignore_consistency && !force && job.takes_effect() {
         let question = format!(
             "Instance {instance_name} loses the writes that only its secondary node has. Continue?"

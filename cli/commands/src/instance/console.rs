@@ -4,6 +4,7 @@ use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::full_names::reword_unknown_instance;
+use gantry_framework::options::IgnoredPriorityArgs;
 use gantry_framework::output::values::Parameters;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
@@ -38,6 +39,8 @@ pub(crate) struct Args {
     /// Print how to connect a VNC or SPICE viewer
     #[arg(short = 'g', long, conflicts_with = "show_cmd")]
     graphical: bool,
+    #[command(flatten)]
+    priority: IgnoredPriorityArgs,
 }
 
 /// The fields that determine which console an instance has and whether it is reachable.

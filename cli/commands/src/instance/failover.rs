@@ -10,7 +10,7 @@ use gantry_framework::jobs::run_one;
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_framework::parse::duration::parse_duration;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::InstanceFailover;
+use gantry_model::opcodes::{InstanceFailover, InstanceMigrate};
 use gantry_model::units::Millis;
 
 /// Stop an instance and start it on another node
@@ -46,8 +46,8 @@ pub(crate) struct Args {
     /// Allocator that chooses the target node: hail (built in) or a program on the master
     #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
-    /// Refused: a failover leaves nothing to clean up
-    #[arg(long, hide = true)]
+    /// The same as `migrate --cleanup`: repair what an interrupted migration has left
+    #[arg(long)]
     cleanup: bool,
     #[command(flatten)]
     job: JobArgs,
@@ -56,8 +56,9 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     check_allocator_or_target(args.iallocator.is_some(), args.target_node.is_some())?;
     if args.cleanup {
-        let text = "--cleanup does not apply to failovers: they leave nothing to clean up";
-        return Err(CommandError::argument(text).hint("gnt-instance migrate --cleanup"));
+        let op = InstanceMigrate { cleanup: true, ..InstanceMigrate::new(args.instance_name) };
+        let request = ctx.request(op, &args.job.op_options());
+        return run_one(ctx, request, args.job.submit).await.map(drop);
     }
     let mut resolved = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = resolved.pop().unwrap_or(args.instance_name);

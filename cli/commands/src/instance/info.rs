@@ -6,15 +6,13 @@ use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::full_names::reword_unknown_instance;
 use gantry_framework::history::{AtArgs, describe_guest_event};
-use gantry_framework::options::RomanArgs;
+use gantry_framework::options::{IgnoredPriorityArgs, RomanArgs};
 use gantry_framework::output::info::Info;
 use gantry_framework::output::json::table_document;
-use gantry_framework::output::python::python_repr;
 use gantry_framework::output::time::format_time;
 use gantry_framework::output::values::{effective_parameters, or_none};
-use gantry_framework::parse::size::{Unit, format_size};
+use gantry_model::config::AdminState;
 use gantry_model::config::firewall::RuleSetList;
-use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{LocalActionKind, LocalActionOutcome};
 use gantry_model::names::NodeName;
@@ -24,7 +22,7 @@ use gantry_model::units::Timestamp;
 use gantry_model::verify::format_age;
 use jiff::tz::TimeZone;
 use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::details::{Configuration, GuestEvent, LastLocalAction, LiveState};
 use super::disk_info::{ReplicaStatuses, disk_info};
@@ -48,6 +46,8 @@ pub(crate) struct Args {
     roman: RomanArgs,
     #[command(flatten)]
     at: AtArgs,
+    #[command(flatten)]
+    priority: IgnoredPriorityArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

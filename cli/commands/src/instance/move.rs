@@ -42,6 +42,9 @@ pub(crate) struct Args {
     /// Move the instance even if this violates the instance policy
     #[arg(long)]
     ignore_ipolicy: bool,
+    /// Ignored: the disks are only copied once the guest is known to have stopped
+    #[arg(long)]
+    ignore_consistency: bool,
     #[command(flatten)]
     job: JobArgs,
 }

@@ -21,6 +21,7 @@ use serde_json::Value;
 pub(crate) enum OsCommand {
     List(list::Args),
     Diagnose(diagnose::Args),
+    #[command(visible_alias = "show")]
     Info(info::Args),
     Modify(modify::Args),
 }
