@@ -104,8 +104,7 @@ opcode! {
         sequential: bool,
         /// Restart the instances on their new nodes instead of migrating them.
         force_failover: bool,
-    }
-    either {
-        early_release: false,
+        /// Remove old replicas before their copies are complete.
+        early_release: bool,
     }
 }

@@ -512,9 +512,8 @@ opcode! {
         iallocator: Option<String>,
         /// If empty, all other groups.
         target_groups: Vec<GroupName>,
-    }
-    either {
-        early_release: false,
+        /// Remove old replicas before their copies are complete.
+        early_release: bool,
     }
 }
 

@@ -61,7 +61,7 @@ impl LogicalUnit for GroupEvacuate {
         for op in later.flat_map(|job| &mut job.ops) {
             op.common.depends.push(Dependency { job: JobId(0), states: Vec::new(), back: Some(1) });
         }
-        Ok(plan)
+        Ok(plan.with_early_release(self.early_release))
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&FollowUps>) -> Option<Hook> {

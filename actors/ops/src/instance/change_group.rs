@@ -54,13 +54,9 @@ impl LogicalUnit for InstanceChangeGroup {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
-        evacuation::plan(
-            self.iallocator.as_ref(),
-            state,
-            facts,
-            evacuation_request(self, state)?,
-            false,
-        )
+        let request = evacuation_request(self, state)?;
+        let plan = evacuation::plan(self.iallocator.as_ref(), state, facts, request, false)?;
+        Ok(plan.with_early_release(self.early_release))
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&FollowUps>) -> Option<Hook> {

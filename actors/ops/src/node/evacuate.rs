@@ -10,9 +10,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::NodeName;
-use gantry_model::opcodes::{
-    Dependency, EvacuationMode, NodeEvacuate, OpCode, OpRequest, SubmittedJobs,
-};
+use gantry_model::opcodes::{Dependency, EvacuationMode, NodeEvacuate, OpRequest, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::find;
@@ -124,13 +122,7 @@ impl LogicalUnit for NodeEvacuate {
         if self.mode == EvacuationMode::All {
             add_secondary_evacuation(self, state, &mut plan)?;
         }
-        let ops = plan.jobs.iter_mut().flat_map(|job| &mut job.ops);
-        for request in ops {
-            if let OpCode::InstanceReplaceDisks(op) = &mut request.op {
-                op.early_release = self.early_release;
-            }
-        }
-        Ok(plan)
+        Ok(plan.with_early_release(self.early_release))
     }
 
     fn steps(&self, plan: &FollowUps, _done: &[StepRecord]) -> Vec<Step> {

@@ -3,7 +3,7 @@
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::jobs::steps::{Step, StepAction};
-use gantry_model::opcodes::{NewJob, OpRequest};
+use gantry_model::opcodes::{NewJob, OpCode, OpRequest};
 use serde::{Deserialize, Serialize};
 
 use crate::log_entry;
@@ -17,6 +17,16 @@ pub struct FollowUps {
 }
 
 impl FollowUps {
+    /// Sets `early_release` in the jobs that replace replicas.
+    pub(crate) fn with_early_release(mut self, early_release: bool) -> Self {
+        for request in self.jobs.iter_mut().flat_map(|job| &mut job.ops) {
+            if let OpCode::InstanceReplaceDisks(op) = &mut request.op {
+                op.early_release = early_release;
+            }
+        }
+        self
+    }
+
     pub(crate) fn add(&mut self, op: impl Into<OpRequest>) {
         self.jobs.push(NewJob { ops: vec![op.into()] });
     }

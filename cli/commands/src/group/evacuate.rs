@@ -30,7 +30,7 @@ pub(crate) struct Args {
     /// Restart the instances on their new nodes instead of migrating them
     #[arg(long)]
     force_failover: bool,
-    /// Ignored: it only concerns replicas of disks
+    /// Remove old replicas before their copies are complete
     #[arg(long)]
     early_release: bool,
     #[command(flatten)]
@@ -42,6 +42,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         group_name: args.group_name,
         iallocator: args.iallocator.and_then(Allocator::into_name),
         target_groups: args.to,
+        early_release: args.early_release,
         sequential: args.sequential,
         force_failover: args.force_failover,
     };

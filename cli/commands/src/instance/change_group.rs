@@ -24,7 +24,7 @@ pub(crate) struct Args {
     /// Allocator that chooses the node: hail (built in) or a program on the master
     #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
     iallocator: Option<Allocator>,
-    /// Ignored: it only concerns replicas of disks
+    /// Remove old replicas before their copies are complete
     #[arg(long)]
     early_release: bool,
     #[command(flatten)]
@@ -37,6 +37,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         instance_name: args.instance_name,
         iallocator: args.iallocator.and_then(Allocator::into_name),
         target_groups: args.to,
+        early_release: args.early_release,
     };
     let request = ctx.request(op, &args.job.op_options());
     let outcome = run_with_follow_ups(ctx, request, args.job.submit).await;
