@@ -77,7 +77,8 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let mut names = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = names.pop().unwrap_or(args.instance_name);
-    if args.remove_instance && !args.force && args.job.takes_effect() {
+    // Only ask at a terminal: Ganeti does not ask, so existing scripts do not pass --force.
+    if args.remove_instance && !args.force && args.job.takes_effect() && ctx.io.stdin_is_terminal {
         let lost =
             if args.include_private { "snapshots" } else { "snapshots and private OS parameters" };
         let question = format!(
