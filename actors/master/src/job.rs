@@ -587,7 +587,7 @@ impl Handler<JobControlChanged> for JobActor {
         let state = self.context.state();
         if let Some(record) = state.jobs.get(&self.id) {
             if record.cancel {
-                self.feed(JobEvent::Cancel, ctx);
+                self.feed(if record.kill { JobEvent::Kill } else { JobEvent::Cancel }, ctx);
             }
             if let Some(op) = record.ops.iter().find(|op| op.status == JobStatus::Queued) {
                 self.feed(JobEvent::Priority(op.priority()), ctx);

@@ -132,8 +132,6 @@ fn a_running_job_is_not_stopped_but_starts_no_further_opcode() {
             client.submit(vec![NewJob { ops: delays.to_vec() }]).await.expect("answered");
         let job = *submitted[0].as_ref().expect("accepted");
         cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
-        let killed = client.cancel_job(job, true).await.expect_err("a kill is refused");
-        assert_eq!(killed.fault().map(|fault| fault.code), Some(FaultCode::WrongState));
         assert_eq!(
             client.cancel_job(job, false).await.expect("answered"),
             CancelOutcome::Executing
@@ -147,6 +145,21 @@ fn a_running_job_is_not_stopped_but_starts_no_further_opcode() {
             client.cancel_job(JobId(99), false).await.expect_err("the job does not exist");
         assert_eq!(unknown.fault().map(|fault| fault.code), Some(FaultCode::UnknownEntity));
         cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn a_killed_job_fails_and_releases_its_locks() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        let client = cluster.client();
+        let ops = vec![ops::delay_on(AGENT, 5_000).into()];
+        let submitted = client.submit(vec![NewJob { ops }]).await.expect("answered");
+        let job = *submitted[0].as_ref().expect("accepted");
+        cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
+        assert_eq!(client.cancel_job(job, true).await.expect("answered"), CancelOutcome::Killed);
+        assert_eq!(client.wait(job).await.status, JobStatus::Error);
+        cluster.wait_for_state("no locks", |state| !state.locks.contains_key(&job)).await;
     });
 }
 

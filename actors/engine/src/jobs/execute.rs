@@ -165,7 +165,7 @@ impl JobMachine {
         pause >= RETRY_DELAY_MAX && self.may_fail(seq)
     }
 
-    fn may_fail(&self, seq: u32) -> bool {
+    pub(super) fn may_fail(&self, seq: u32) -> bool {
         self.steps.get(seq as usize).is_some_and(|record| record.step.may_fail)
     }
 

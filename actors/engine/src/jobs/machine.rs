@@ -69,6 +69,7 @@ pub struct JobMachine {
     pub(super) op_idx: usize,
     pub(super) phase: Phase,
     pub(super) cancel: bool,
+    pub(super) kill: bool,
     pub(super) held: Vec<(LockName, LockMode)>,
     /// The locks that remain after the commit in progress, if it releases or downgrades any.
     pub(super) reduced_locks: Option<Vec<(LockName, LockMode)>>,
@@ -109,6 +110,7 @@ impl JobMachine {
             op_idx,
             phase: Phase::New,
             cancel: record.cancel,
+            kill: record.kill,
             held,
             reduced_locks: None,
             check_attempt: CheckAttempt::First,
@@ -200,6 +202,7 @@ impl JobMachine {
         match (self.phase.clone(), event.truncated()) {
             (Phase::New, JobEvent::Start) => self.begin_or_resume(now),
             (_, JobEvent::Cancel) => self.on_cancel(),
+            (_, JobEvent::Kill) => self.on_kill(now),
             (_, JobEvent::Priority(priority)) => self.on_priority(priority),
             (Phase::Declaring { stage }, JobEvent::LocksDeclared(declared)) => {
                 self.on_declared(stage, declared)
@@ -268,7 +271,7 @@ impl JobMachine {
         vec![JobEffect::DeclareLocks { op_idx: self.op_number(), stage: 0 }]
     }
 
-    fn on_cancel(&mut self) -> Vec<JobEffect> {
+    pub(super) fn on_cancel(&mut self) -> Vec<JobEffect> {
         self.cancel = true;
         match self.phase {
             // A job that is waiting for locks has nothing to roll back.
@@ -438,6 +441,9 @@ impl JobMachine {
         self.batch = None;
         let mut effects: Vec<JobEffect> = self.apply_early_release().into_iter().collect();
         effects.extend(match after {
+            AfterCommit::Execute { seq } if self.kill && self.can_kill_at(seq) => {
+                self.fail_killed_step(seq, now)
+            }
             AfterCommit::Execute { seq } => {
                 self.execute(Direction::Forward, seq, RETRY_DELAY_MIN, false)
             }

@@ -27,6 +27,7 @@ mod early_release;
 mod exclusive_check;
 mod execute;
 mod filters;
+mod kill;
 mod machine;
 mod protocol;
 mod rejection;

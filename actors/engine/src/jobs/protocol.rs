@@ -108,6 +108,8 @@ pub enum JobEvent {
     Elapsed,
     /// The job was canceled.
     Cancel,
+    /// Like `Cancel`, and the current opcode fails at its next safe step.
+    Kill,
     /// The opcodes that have not begun have a new priority.
     Priority(i8),
 }

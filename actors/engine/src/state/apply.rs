@@ -80,9 +80,9 @@ impl ClusterState {
             Command::RaiseLevel { term, to } => {
                 self.check_term(*term).and_then(|()| self.raise_level(*to))
             }
-            Command::Cancel { term, job } => self
+            Command::Cancel { term, job, kill } => self
                 .check_term(*term)
-                .and_then(|()| self.cancel(*job, entry.at))
+                .and_then(|()| self.cancel(*job, *kill, entry.at))
                 .map(|()| Applied::Done),
             Command::Acknowledge { term, jobs } => {
                 self.check_term(*term).map(|()| self.acknowledge(jobs))
@@ -244,6 +244,7 @@ impl ClusterState {
             end: None,
             attempt: JobAttempt(1),
             cancel: false,
+            kill: false,
             acknowledged: false,
         };
         self.jobs.insert(id, Arc::new(record));

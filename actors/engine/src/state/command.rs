@@ -99,7 +99,7 @@ pub enum Command {
         to: u32,
     },
     /// Asks a job to cancel.
-    Cancel { term: MasterTerm, job: JobId },
+    Cancel { term: MasterTerm, job: JobId, kill: bool },
     /// Records that the clients that submitted these jobs are about to receive their IDs.
     Acknowledge { term: MasterTerm, jobs: Vec<JobId> },
     /// Gives up on submissions whose clients never asked for the result again. The jobs that were

@@ -12,11 +12,12 @@ use super::{Applied, ClusterState};
 impl ClusterState {
     /// Cancels a job. A job that has not started ends at once. Otherwise the job is flagged and
     /// stops before its next opcode: an opcode whose start is in the log is not canceled.
-    pub(super) fn cancel(&mut self, id: JobId, at: Timestamp) -> Result<(), Fault> {
+    pub(super) fn cancel(&mut self, id: JobId, kill: bool, at: Timestamp) -> Result<(), Fault> {
         let job = self.unfinished_job(id)?;
         let is_unstarted = job.status() == JobStatus::Queued && job.start.is_none();
         self.change_job(id, |job| {
             job.cancel = true;
+            job.kill |= kill;
             if is_unstarted {
                 end_unfinished_ops(job, JobStatus::Canceled, &canceled_fault(id), at);
             }

@@ -40,12 +40,8 @@ impl Handler<CancelJob> for ClusterActor {
             }));
             return;
         }
-        if kill && self.status_of(record) == JobStatus::Running {
-            reply.send(Err(cannot_kill_fault(job)));
-            return;
-        }
         let context = self.context.clone();
-        let command = Command::Cancel { term: context.term, job };
+        let command = Command::Cancel { term: context.term, job, kill };
         ctx.spawn_then(
             async move { context.commit_for_client(command).await },
             move |actor, committed, ctx| match committed {
@@ -122,7 +118,7 @@ impl ClusterActor {
             return;
         }
         self.notify_job_actor(job);
-        let ends_soon = record.is_some_and(|record| record.awaits_guest());
+        let ends_soon = record.is_some_and(|record| record.kill || record.awaits_guest());
         if status == Some(JobStatus::Running) && !ends_soon {
             reply.send(Ok(CancelOutcome::Executing));
             return;
@@ -136,6 +132,7 @@ impl ClusterActor {
                 if let Some(reply) = on_end.take() {
                     reply.send(Ok(match record.status() {
                         JobStatus::Canceled => canceled_reply(record),
+                        JobStatus::Error if record.kill => CancelOutcome::Killed,
                         other => CancelOutcome::EndedAs(other),
                     }));
                 }
@@ -145,7 +142,11 @@ impl ClusterActor {
             if let Some(reply) = on_timeout.take() {
                 let state = actor.context.state();
                 let status = state.jobs.get(&job).map(|record| actor.status_of(record));
-                reply.send(Ok(CancelOutcome::NotYet(status.unwrap_or(JobStatus::Canceling))));
+                reply.send(Ok(if state.jobs.get(&job).is_some_and(|record| record.kill) {
+                    CancelOutcome::KillPending
+                } else {
+                    CancelOutcome::NotYet(status.unwrap_or(JobStatus::Canceling))
+                }));
             }
         })
         .detach();
@@ -196,12 +197,4 @@ fn priority_change_blocker(record: &JobRecord) -> Option<PriorityOutcome> {
 
 fn unknown_job_fault(job: JobId) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("job {job} does not exist"))
-}
-
-fn cannot_kill_fault(job: JobId) -> Fault {
-    let text = format!(
-        "job {job} is running and has no process that could be killed: it always continues from \
-         its journal until it has finished or is rolled back"
-    );
-    Fault::new(FaultCode::WrongState, text)
 }

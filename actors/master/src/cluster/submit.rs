@@ -219,7 +219,7 @@ async fn end_unanswered_jobs(
     }
     for job in late {
         tracing::warn!(%job, "its client was told that the submission failed; it will not start");
-        if context.commit(Command::Cancel { term, job }).await.is_ok() {
+        if context.commit(Command::Cancel { term, job, kill: false }).await.is_ok() {
             ended.push(job);
         }
     }

@@ -107,6 +107,7 @@ mod tests {
             end: end.map(Timestamp),
             attempt: JobAttempt(1),
             cancel: false,
+            kill: false,
             acknowledged: true,
         }
     }

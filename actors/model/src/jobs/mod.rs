@@ -157,6 +157,9 @@ pub struct JobRecord {
     pub attempt: JobAttempt,
     /// Whether cancellation has been requested.
     pub cancel: bool,
+    /// Whether the cancellation also ends the current opcode, at its next safe step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kill: bool,
 }
 
 /// The jobs that an opcode has submitted, from its stored result. Accepts any opcode's result.

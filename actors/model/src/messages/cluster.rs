@@ -191,7 +191,7 @@ pub struct JobChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelJob {
     pub job: JobId,
-    /// Asks to kill a job that is already executing. This is refused; see [`CancelOutcome`].
+    /// Also ends the opcode that is executing, at its next safe step, and rolls it back.
     pub kill: bool,
 }
 
@@ -201,10 +201,6 @@ pub struct CancelJob {
 pub const CANCEL_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The outcome of a [`CancelJob`].
-///
-/// An executing job cannot be killed. Ganeti kills the job's process and leaves partial changes
-/// behind. A Gantry job has no process: any actor that takes it over uses its journal to either
-/// finish it or roll it back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CancelOutcome {
@@ -216,6 +212,10 @@ pub enum CancelOutcome {
     WaitAborted(String),
     /// The job is executing. It finishes its current opcode but starts no further one.
     Executing,
+    /// The job was executing, and has been rolled back.
+    Killed,
+    /// The job is to be killed, but has not reached a step at which that is safe.
+    KillPending,
     /// The job ended before it could be stopped.
     EndedAs(JobStatus),
     /// The job has been told to stop but has not done so yet.
@@ -228,7 +228,7 @@ impl CancelOutcome {
     /// Whether Ganeti would report this outcome as a success.
     #[must_use]
     pub fn is_success(&self) -> bool {
-        matches!(self, Self::Dequeued | Self::Stopped | Self::WaitAborted(_))
+        matches!(self, Self::Dequeued | Self::Stopped | Self::WaitAborted(_) | Self::Killed)
     }
 
     /// Ganeti's message for the outcome, extended with details that Ganeti lacks.
@@ -241,6 +241,11 @@ impl CancelOutcome {
             Self::Executing => {
                 "Job no longer waiting, can't cancel (informed it anyway)".to_owned()
             }
+            Self::Killed => format!("Job {job} was killed"),
+            Self::KillPending => format!(
+                "Job {job} stops when its current step has ended, unless it can no longer be \
+                 rolled back"
+            ),
             Self::EndedAs(status) => {
                 format!("Job exited before it could have been canceled, status {status}")
             }

@@ -174,6 +174,7 @@ fn without_ops(job: &JobRecord) -> JobRecord {
         end: job.end,
         attempt: job.attempt,
         cancel: job.cancel,
+        kill: job.kill,
     }
 }
 

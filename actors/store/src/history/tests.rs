@@ -40,6 +40,7 @@ impl RecordSource {
                 end: Some(self.at),
                 attempt: JobAttempt(1),
                 cancel: false,
+                kill: false,
                 acknowledged: true,
             };
             let event = HistoryEvent::Job { job: Box::new(job), cut: false };

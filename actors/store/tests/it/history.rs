@@ -14,7 +14,7 @@ const FREQUENT_SNAPSHOTS: Compaction = Compaction { snapshot_interval: 40, keep:
 /// Submits, cancels and archives a job. Returns `None` if a proposal fails.
 async fn archive_one(store: &Store, term: MasterTerm, request: u128) -> Option<JobId> {
     let job = submit_one(store, term, request).await.ok()?;
-    store.propose(Command::Cancel { term, job }, TIMEOUT).await.ok()?;
+    store.propose(Command::Cancel { term, job, kill: false }, TIMEOUT).await.ok()?;
     let command = Command::Archive { term, jobs: vec![job] };
     let archived = store.propose(command, TIMEOUT).await.ok()?;
     assert_eq!(archived.applied, Applied::Jobs(vec![job]));

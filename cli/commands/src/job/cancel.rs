@@ -19,8 +19,8 @@ pub(crate) struct Args {
     selection: JobSelectionArgs,
     /// Also kill running jobs
     ///
-    /// This is refused, because a running job has no process that could be killed. Jobs that are
-    /// not running yet are canceled.
+    /// Such a job fails after its current step, and is rolled back. An opcode that is past the
+    /// point of no return, such as a migration whose guest has arrived, runs to its end.
     #[arg(long)]
     kill: bool,
     /// Confirm --kill

@@ -668,6 +668,7 @@ fn job_record(id: JobId, input: &OpRequest) -> JobRecord {
         end: at(3_625_809),
         attempt: JobAttempt(1),
         cancel: false,
+        kill: false,
         acknowledged: true,
     }
 }

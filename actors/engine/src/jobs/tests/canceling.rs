@@ -292,3 +292,29 @@ fn the_priority_of_a_job_without_pending_opcodes_cannot_be_changed() {
     assert_refused(driver.log.apply(driver.log.priority_command(driver.job, -5)));
     assert_eq!(driver.record().ops[0].priority, None);
 }
+
+/// Kills a job during its first call, which then succeeds.
+fn kill_during_first_call(steps: [Step; 2]) -> Driver {
+    let mut driver = Driver::with_steps(steps);
+    driver.run_until_call();
+    assert_eq!(driver.step_machine(JobEvent::Kill), [], "the call is not left behind");
+    driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
+    driver.run();
+    driver.check_ended();
+    driver
+}
+
+#[test]
+fn a_killed_job_is_rolled_back_after_its_current_call() {
+    let driver = kill_during_first_call([create(0), create(1)]);
+    assert_eq!(statuses(&driver), [JobStatus::Error]);
+    let sent: Vec<String> = driver.nodes.sent.iter().map(ToString::to_string).collect();
+    assert_eq!(sent, ["1.0.0u"], "only the undo of the first step is sent");
+}
+
+#[test]
+fn a_kill_does_not_stop_an_opcode_at_or_after_its_point_of_no_return() {
+    for steps in [[create(0).settles(), create(1)], [create(0), create(1).settles()]] {
+        assert_eq!(statuses(&kill_during_first_call(steps)), [JobStatus::Success]);
+    }
+}

@@ -484,7 +484,7 @@ impl Model for JobModel {
             Action::Cancel(job) => {
                 state.canceled = true;
                 let term = state.log.term;
-                let applied = state.apply(Command::Cancel { term, job: id(job) });
+                let applied = state.apply(Command::Cancel { term, job: id(job), kill: false });
                 state.actors[job].has_pending_cancel = applied == Applied::Done;
             }
             Action::NotifyCancel(job) => {

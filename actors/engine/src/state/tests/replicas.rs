@@ -159,7 +159,7 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
         }),
         1 => job.clone().prop_map(move |job| Command::RestartJob { term, job }),
         4 => vec(any_delta(), 1..3).prop_map(move |deltas| Command::Config { term, deltas }),
-        2 => job.clone().prop_map(move |job| Command::Cancel { term, job }),
+        2 => job.clone().prop_map(move |job| Command::Cancel { term, job, kill: false }),
         1 => (job.clone(), -20..20_i8).prop_map(move |(job, priority)| Command::ChangePriority {
             term,
             job,

@@ -265,6 +265,6 @@ impl Log {
     }
 
     pub(crate) fn cancel_command(&self, job: JobId) -> Command {
-        Command::Cancel { term: self.term(), job }
+        Command::Cancel { term: self.term(), job, kill: false }
     }
 }
