@@ -7,10 +7,12 @@ mod last_measurement;
 mod sent_tables;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dns_lookup::AddrInfoHints;
 use gantry_backup::OpenRepository;
 use gantry_hv::{GuestMemory, KernelView, Resources};
 use gantry_model::config::{DiskTemplate, GuestSpec, Volume};
@@ -94,7 +96,7 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGu
         FactQuery::BootId => env.read_boot_id().await.map(Fact::BootId),
         FactQuery::Watchdog(timeout) => Ok(env.fencing.test_watchdog(*timeout)),
         FactQuery::Power(agent) => Box::pin(crate::calls::query_power(&env, agent)).await,
-        FactQuery::Host { name, must_be_free } => Ok(resolve_host(name, *must_be_free).await),
+        FactQuery::Host { name, must_be_free } => resolve_host(&env, name, *must_be_free).await,
         FactQuery::Movable { instance, hypervisor } => {
             query_movable(&env, *hypervisor, *instance).await
         }
@@ -180,15 +182,26 @@ fn negative_fact(reason: impl Into<String>) -> Fact {
 const PROBED_PORT: u16 = 1811;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn resolve_host(name: &str, must_be_free: bool) -> Fact {
-    let found = tokio::net::lookup_host((name, PROBED_PORT)).await;
-    let Some(address) =
-        found.ok().and_then(|addresses| addresses.min_by_key(|address| address.is_ipv6()))
+/// Returns the canonical name and an address, preferably one of IPv4. It blocks.
+fn lookup_host(name: &str) -> Option<(String, IpAddr)> {
+    let hints = AddrInfoHints { flags: nix::libc::AI_CANONNAME, ..AddrInfoHints::default() };
+    let found: Vec<_> =
+        dns_lookup::getaddrinfo(Some(name), None, Some(hints)).ok()?.flatten().collect();
+    let address = found.iter().map(|entry| entry.sockaddr.ip()).min_by_key(IpAddr::is_ipv6)?;
+    Some((found.into_iter().find_map(|entry| entry.canonname)?, address))
+}
+
+async fn resolve_host(env: &NodeEnv, name: &str, must_be_free: bool) -> Result<Fact, Fault> {
+    let attempted = "resolve a name";
+    let host = name.to_owned();
+    let found = env.run_on_remote_file(attempted, move || lookup_host(&host)).await;
+    let Some((canonical_name, address)) = found.map_err(|error| pool_fault(&error, attempted))?
     else {
-        return negative_fact(format!("the name {name} does not resolve"));
+        return Ok(negative_fact(format!("the name {name} does not resolve")));
     };
     let responds = || async {
-        match tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(address)).await {
+        let connecting = tokio::net::TcpStream::connect((address, PROBED_PORT));
+        match tokio::time::timeout(PROBE_TIMEOUT, connecting).await {
             Ok(Ok(_)) => true,
             // A refused connection proves that a host has this address.
             Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
@@ -196,9 +209,9 @@ async fn resolve_host(name: &str, must_be_free: bool) -> Fact {
         }
     };
     if must_be_free && responds().await {
-        return negative_fact(format!("IP {} of instance {name} already in use", address.ip()));
+        return Ok(negative_fact(format!("IP {address} of instance {name} already in use")));
     }
-    Fact::Host(address.ip())
+    Ok(Fact::Host { address, canonical_name })
 }
 
 async fn query_guest(
@@ -501,5 +514,6 @@ async fn measure_each_guest(
         hypervisors,
         live_migration: migratable.map(|hypervisor| hypervisor.kind()).collect(),
         firewall_obstacle: crate::firewall::find_obstacle(env),
+        cpus_node: 0,
     })
 }

@@ -410,7 +410,10 @@ impl Fixture {
             FactQuery::Host { name, .. } if name.starts_with("unknown") => {
                 Fact::No { reason: "it does not resolve".into() }
             }
-            FactQuery::Host { .. } => Fact::Host([192, 0, 2, 99].into()),
+            FactQuery::Host { name, .. } => Fact::Host {
+                address: [192, 0, 2, 99].into(),
+                canonical_name: name.replace("alias", "other"),
+            },
             FactQuery::BootId => Fact::BootId(self.info.boot_id),
             FactQuery::Movable { .. } if !self.can_migrate => {
                 Fact::No { reason: "kvm cannot move running guests".into() }

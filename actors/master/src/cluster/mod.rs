@@ -15,6 +15,7 @@ mod export;
 mod failover;
 mod fencing;
 mod health;
+mod host_names;
 mod job_control;
 mod job_ends;
 mod join;

@@ -20,6 +20,7 @@ use gantry_store::Snapshot;
 use tokio::time::Instant;
 
 use super::ClusterActor;
+use super::host_names::qualify_names;
 use super::query_pool::{QueryPermit, is_read_only};
 use super::submit::{check_job, complete_names};
 use crate::context::MasterContext;
@@ -82,6 +83,9 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     async fn plan(&self, mut job: NewJob) -> Result<JobPlan, Fault> {
+        if self.may_submit {
+            qualify_names(&self.context, std::slice::from_mut(&mut job)).await;
+        }
         let state = self.current.clone();
         let validate = move || {
             complete_names(&mut job, &state)?;

@@ -18,6 +18,7 @@ use gantry_wire::{RequestId, TraceId};
 
 use super::ClusterActor;
 use super::archive::load_archived_job;
+use super::host_names::qualify_names;
 use super::sealing::{check_no_sealed_references, seal};
 use crate::context::MasterContext;
 use crate::job::expected::{check_expected, check_membership};
@@ -97,6 +98,7 @@ impl ClusterActor {
         let term = context.term;
         let submitting = async move {
             let mut jobs = jobs;
+            qualify_names(&context, &mut jobs).await;
             drop_satisfied_dependencies(&context, &mut jobs).await;
             let secrets = seal(&context, request, &mut jobs).await?;
             context.commit_for_client(Command::Submit { term, request, jobs, secrets }).await

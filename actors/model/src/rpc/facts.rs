@@ -191,7 +191,11 @@ pub enum Fact {
     /// Whether the machine is on.
     Power(bool),
     /// The first address that the name resolves to.
-    Host(std::net::IpAddr),
+    Host {
+        address: std::net::IpAddr,
+        /// The fully qualified name, after following aliases.
+        canonical_name: String,
+    },
     /// The guest, if the hypervisor has it.
     Guest(Option<GuestReport>),
     /// The guest can be migrated; `None` if there is no guest.

@@ -322,6 +322,7 @@ impl Fact {
                     return Self::No { reason: "the export's config.ini is too large".into() };
                 }
             }
+            Self::Host { canonical_name, .. } => budget.fit_text(canonical_name),
             Self::DelaySocket { path } => budget.fit_text(path),
             Self::Hooks(scripts) => {
                 budget.fit_texts(&mut scripts.pre);
@@ -331,7 +332,6 @@ impl Fact {
             Self::Guest(None)
             | Self::Export(None)
             | Self::BootId(_)
-            | Self::Host(_)
             | Self::Movable(None)
             | Self::Mirror(_)
             | Self::DiskCapacity(_)

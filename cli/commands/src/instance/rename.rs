@@ -2,7 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::jobs::run_one;
+use gantry_framework::jobs::run_op;
 use gantry_framework::options::JobArgs;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRename;
@@ -35,13 +35,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     checks.warn_deprecated(ctx)?;
     let NameCheckArgs { name_check, ip_check, .. } = checks;
     ctx.record_typed_names(Resource::Instance, &[instance_name.to_string()]);
-    let message = format!("Instance '{instance_name}' renamed to '{new_name}'");
-    let request = ctx.request(
-        InstanceRename { instance_name, new_name, name_check, ip_check },
-        &job.op_options(),
-    );
-    match run_one(ctx, request, job.submit).await? {
-        Some(_) if job.takes_effect() => ctx.print_line(&message),
-        _ => Ok(()),
+    let op =
+        InstanceRename { instance_name: instance_name.clone(), new_name, name_check, ip_check };
+    match run_op(ctx, op, &job.op_options(), job.submit).await? {
+        Some(name) => ctx.print_line(&format!("Instance '{instance_name}' renamed to '{name}'")),
+        None => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! The optional checks of a new instance name.
 //!
-//! The name must resolve on the master, and no machine may answer at its address. Unlike in Ganeti,
-//! the name is never replaced by the one that the resolver returns.
+//! The name must resolve on the master, and no machine may answer at its address. A short name is
+//! replaced by the full one when the job is submitted, because jobs lock instances by name.
 
 use std::net::IpAddr;
 
@@ -38,10 +38,15 @@ impl NameCheck<'_> {
     pub(crate) fn check(state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
         let answer =
             facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::Host { .. }));
-        if let Some((node, _, fact)) = answer
+        if let Some((node, FactQuery::Host { name, .. }, fact)) = answer
             && let Some(node) = state.nodes.get(node)
+            && let Fact::Host { canonical_name, .. } = require_fact(Some(fact), node)?
+            && !canonical_name.eq_ignore_ascii_case(name)
         {
-            require_fact(Some(fact), node)?;
+            return Err(wrong_input(format!(
+                "Resolved hostname '{canonical_name}' does not look the same as given hostname \
+                 '{name}'"
+            )));
         }
         Ok(())
     }
@@ -50,7 +55,7 @@ impl NameCheck<'_> {
 /// Returns the address that the name check resolved, for `ip=auto`.
 pub(crate) fn resolved_address(facts: &Facts) -> Result<IpAddr, Fault> {
     let address = facts.answers.iter().find_map(|(_, _, fact)| match fact {
-        Fact::Host(address) => Some(*address),
+        Fact::Host { address, .. } => Some(*address),
         _ => None,
     });
     address.ok_or_else(|| wrong_input("ip=auto needs a new instance with a name check"))
@@ -76,6 +81,13 @@ mod tests {
         };
         assert!(Fixture::with_instance().check_error(rename(true)).1.contains("does not resolve"));
         Fixture::with_instance().run(rename(false));
+    }
+
+    #[test]
+    fn the_alias_of_another_host_is_refused() {
+        let fields = json!({ "instance_name": "web1", "new_name": "alias", "name_check": true });
+        let (_, message) = Fixture::with_instance().check_error(op("INSTANCE_RENAME", fields));
+        assert!(message.contains("'other' does not look the same"), "{message}");
     }
 
     // covers: C221
