@@ -38,6 +38,7 @@ pub mod reasons;
 pub mod rpc;
 pub mod schedule;
 pub mod search_paths;
+pub mod sizes;
 pub mod storage_units;
 pub mod tags;
 pub mod tasks;

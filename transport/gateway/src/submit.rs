@@ -7,7 +7,7 @@ use gantry_model::accounts::UserName;
 use gantry_model::ids::JobId;
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
 use gantry_model::names::ProjectName;
-use gantry_model::opcodes::{NewJob, OpCode, OpRequest, Precondition};
+use gantry_model::opcodes::{NewJob, OpCode, OpRequest, Precondition, fill_disk_template};
 use gantry_model::reasons::Reason;
 use hyper::StatusCode;
 use hyper::header::{IF_MATCH, LOCATION};
@@ -287,9 +287,30 @@ fn accepted(call: &Call, JobId(job): JobId) -> HttpResponse {
     response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}"))
 }
 
+async fn read_opcode(call: &Call, template: &JobTemplate) -> ApiResult<OpRequest> {
+    let mut fields = collect_fields(call, template)?;
+    fill_cluster_defaults(&call.client, template.op_id, &mut fields).await?;
+    build_opcode(template.op_id, fields)
+}
+
+/// Adds the fields that Ganeti's clients may leave to the cluster.
+pub(crate) async fn fill_cluster_defaults(
+    client: &Client,
+    op_id: &str,
+    fields: &mut Fields,
+) -> ApiResult<()> {
+    if ["OP_INSTANCE_CREATE", "OP_INSTANCE_MULTI_ALLOC"].contains(&op_id)
+        && fields.get("disk_template").is_none_or(Value::is_null)
+        && let Some(default) = client.query_cluster().await?.cluster.enabled_disk_templates.first()
+    {
+        fill_disk_template(op_id, fields, *default);
+    }
+    Ok(())
+}
+
 /// Handles a request of version 2. For an unknown object it returns a failing job, as in Ganeti.
 pub(crate) async fn handle(call: &Call, template: &JobTemplate) -> ApiResult {
-    match collect_fields(call, template).and_then(|fields| build_opcode(template.op_id, fields)) {
+    match read_opcode(call, template).await {
         Ok(op) => submit(call, vec![op]).await,
         Err(error) => Err(crate::dispatch::audit_denial(call, error).await),
     }

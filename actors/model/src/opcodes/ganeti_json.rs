@@ -7,6 +7,8 @@
 //! The master checks on submission that the named objects exist and that the values make sense,
 //! whatever format the opcode came in.
 
+pub(super) mod spellings;
+
 use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
@@ -497,12 +499,7 @@ impl OpRequest {
         let Some((known, _)) = known else {
             return Err(OpJsonError::UnknownOpId { op_id, known: known_op_ids() });
         };
-        // Ganeti 3.0 has this field; since 3.1, `hotplug` has its meaning.
-        if *known == "OP_INSTANCE_SET_PARAMS"
-            && remaining.remove("hotplug_if_possible") == Some(Value::Bool(true))
-        {
-            remaining.insert("hotplug".to_owned(), Value::Bool(true));
-        }
+        spellings::normalize(known, &mut remaining);
         let op_id = *known;
         let mut fields = GanetiFields { op_id, remaining, known: Vec::new(), expected: Vec::new() };
         let op = OpCode::read(op_id, &mut fields)?;

@@ -55,6 +55,7 @@ pub use firewall::{
 };
 use ganeti_json::GanetiFields;
 pub use ganeti_json::OpJsonError;
+pub use ganeti_json::spellings::fill_disk_template;
 pub use group::{
     GroupAdd, GroupAssignNodes, GroupEvacuate, GroupRemove, GroupRename, GroupSetParams,
 };

@@ -460,7 +460,9 @@ impl NewInstanceArgs {
     }
 }
 
-async fn query_default_template(ctx: &mut Context<'_>) -> Result<DiskTemplate, CommandError> {
+pub(super) async fn query_default_template(
+    ctx: &mut Context<'_>,
+) -> Result<DiskTemplate, CommandError> {
     let info = ctx.client().await?.query_cluster().await?;
     info.cluster.enabled_disk_templates.first().copied().ok_or_else(|| {
         CommandError::argument("the cluster has no disk template enabled: give --disk-template")

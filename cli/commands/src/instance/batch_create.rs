@@ -7,7 +7,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{follow_submitted, print_summary, run_one};
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
-use gantry_model::opcodes::{InstanceMultiAlloc, OpRequest};
+use gantry_model::opcodes::{InstanceMultiAlloc, OpRequest, fill_disk_template};
 use serde_json::{Value, json};
 
 /// The maximum size of the input file: several times the size of the largest batch.
@@ -53,34 +53,14 @@ fn read_json(path: &Path) -> Result<Value, CommandError> {
         .map_err(|error| CommandError::argument(format!("{name} is not valid JSON: {error}")))
 }
 
-/// Converts sizes with units into numbers. An invalid size is left as it is, so that parsing the
-/// opcode later reports it with its field name.
-fn convert_sizes(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(convert_sizes),
-        Value::Object(fields) => {
-            for (key, value) in fields {
-                let size = value
-                    .as_str()
-                    .and_then(|text| gantry_framework::parse::size::parse_size(text).ok());
-                match (key.as_str(), size) {
-                    ("size" | "memory" | "minmem" | "maxmem", Some(size)) => *value = json!(size),
-                    ("disks" | "beparams", _) => convert_sizes(value),
-                    _ => {}
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut instances = json!(read_json(&args.file)?);
+    let instances = read_json(&args.file)?;
     let iallocator = args.iallocator.and_then(Allocator::into_name);
-    convert_sizes(&mut instances);
-    let fields = json!({
-        "OP_ID": "OP_INSTANCE_MULTI_ALLOC", "instances": instances, "iallocator": iallocator,
-    });
+    let op_id = "OP_INSTANCE_MULTI_ALLOC";
+    let mut fields = json!({ "OP_ID": op_id, "instances": instances, "iallocator": iallocator });
+    if let Value::Object(fields) = &mut fields {
+        fill_disk_template(op_id, fields, super::add::query_default_template(ctx).await?);
+    }
     let parsed = OpRequest::from_ganeti(&fields)
         .map_err(|error| CommandError::argument(format!("{}: {error}", args.file.display())))?;
     let request = ctx.request(parsed.op, &args.job.op_options());

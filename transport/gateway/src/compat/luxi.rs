@@ -167,14 +167,22 @@ impl Request<'_> {
         })
     }
 
-    fn parse_job(&self, ops: &Value) -> ApiResult<NewJob> {
-        let op = |op: &Value| {
-            let mut op = crate::submit::parse_opcode(crate::submit::body_fields(op)?)?;
+    async fn parse_job(&self, documents: &Value) -> ApiResult<NewJob> {
+        let mut ops = Vec::new();
+        for document in items(documents) {
+            let mut fields = crate::submit::body_fields(document)?;
+            crate::submit::fill_cluster_defaults(
+                &self.client,
+                &text(&document["OP_ID"]),
+                &mut fields,
+            )
+            .await?;
+            let mut op = crate::submit::parse_opcode(fields)?;
             op.common.reason.retain(|entry| entry.source != USER_SOURCE);
             op.common.reason.push(crate::submit::reason(USER_SOURCE, self.user));
-            Ok(op)
-        };
-        Ok(NewJob { ops: items(ops).iter().map(op).collect::<ApiResult<_>>()? })
+            ops.push(op);
+        }
+        Ok(NewJob { ops })
     }
 
     async fn with_audit(
@@ -193,7 +201,11 @@ impl Request<'_> {
         let is_many = self.method == "SubmitManyJobs";
         let argument = &self.args[0];
         let jobs = if is_many { items(argument) } else { std::slice::from_ref(argument) };
-        let jobs = jobs.iter().map(|ops| self.parse_job(ops)).collect::<ApiResult<Vec<_>>>()?;
+        let documents = jobs;
+        let mut jobs = Vec::new();
+        for ops in documents {
+            jobs.push(self.parse_job(ops).await?);
+        }
         let details = jobs.iter().flat_map(|job| &job.ops).map(OpRequest::input_fields).collect();
         let submission = async {
             let ignores_drain = self.method == "SubmitJobToDrainedQueue";
