@@ -9,14 +9,14 @@ mod guests;
 mod role;
 mod secondary;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::{
-    JoinOptionsError, Node, NodeChange, NodeOverrides, NodeRole, ResourceStates,
-    change_own_parameters, check_states,
+    CLUSTER_NODE_PARAMETERS, JoinOptionsError, Node, NodeChange, NodeOverrides, NodeRole,
+    ResourceStates, change_own_parameters, check_states,
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
@@ -24,7 +24,7 @@ use gantry_model::ids::{NodeUuid, Serial};
 use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{NodeSetParams, ParameterChange};
-use gantry_model::params::PrivateParams;
+use gantry_model::params::{InheritedOverrides as _, PrivateParams};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +86,9 @@ impl LogicalUnit for NodeSetParams {
             return Err(to_fault(JoinOptionsError::SecondaryIp(address)));
         }
         if let Some(changes) = &self.ndparams {
-            change_own_parameters(&NodeOverrides::default(), changes).map_err(to_fault)?;
+            let mut own = changes.clone();
+            own.retain(|name, _| !CLUSTER_NODE_PARAMETERS.contains(&name.as_str()));
+            change_own_parameters(&NodeOverrides::default(), &own).map_err(to_fault)?;
         }
         let empty = ResourceStates::new();
         let hv_state = self.hv_state.as_ref().unwrap_or(&empty);
@@ -256,10 +258,31 @@ impl LogicalUnit for NodeSetParams {
     }
 }
 
+/// Drops the parameters that a single node cannot have, if they repeat what it inherits. Clients
+/// write back all that they have read.
+fn without_inherited(
+    case: &ChangeRequest<'_>,
+    changes: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let mut changes = changes.clone();
+    if let Some(defaults) = case.state.defaults_in(case.node.group) {
+        let inherited = defaults.node_parameters(&NodeOverrides::default());
+        changes.retain(|name, text| {
+            let mut change = NodeOverrides::default();
+            !CLUSTER_NODE_PARAMETERS.contains(&name.as_str())
+                || change.set(name, text).is_err()
+                || defaults.node_parameters(&change) != inherited
+        });
+    }
+    changes
+}
+
 fn requested_change(case: &ChangeRequest<'_>, role: NodeRole) -> Result<NodeChange, Fault> {
     let ChangeRequest { op, node, .. } = case;
-    let ndparams =
-        op.ndparams.as_ref().map(|changes| change_own_parameters(&node.ndparams, changes));
+    let ndparams = op
+        .ndparams
+        .as_ref()
+        .map(|changes| change_own_parameters(&node.ndparams, &without_inherited(case, changes)));
     Ok(NodeChange {
         role: (role != node.role()).then_some(role),
         address: op.address.clone(),

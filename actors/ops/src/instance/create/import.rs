@@ -121,8 +121,6 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         "keep_identity needs mode import or restore"
     } else if imports && (op.no_install || disks::is_adoption(op)) {
         "an import cannot use no_install or adopt"
-    } else if imports && op.os_type.is_some() {
-        "os_type: an import has the OS of its export"
     } else if imports && op.no_nics && !op.nics.is_empty() {
         "no_nics and nics are both given"
     } else if imports && is_absolute && op.src_node.is_none() {

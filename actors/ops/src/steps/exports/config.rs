@@ -216,6 +216,9 @@ pub(crate) fn complete_import(
                 .to_owned(),
         );
     }
+    if let Some(other) = requested.os_type.as_ref().filter(|other| **other != os) {
+        warnings.push(format!(" - WARNING: The instance keeps the OS of its export, not {other}"));
+    }
     op.os_type =
         Some(os.clone()).filter(|os| (!is_raw && !os.is_empty()) || image_name_of(os).is_some());
     // The variant was accepted when the instance was installed.
