@@ -428,6 +428,10 @@ opcode! {
         disk_template: Option<DiskTemplate>,
         /// The secondary node, if that template needs one.
         remote_node: Option<NodeName> as Existing,
+        /// Chooses that node if it is not named; `None` is the cluster's default.
+        iallocator: Option<String>,
+        /// For a conversion to files: their subdirectory in the cluster's storage directory.
+        file_storage_dir: Option<String>,
         /// For new or converted disks of template `ext`: `provider`, and its parameters.
         ext_params: BTreeMap<String, String>,
         /// Do it even if the node cannot run the changed instance.
@@ -445,9 +449,7 @@ opcode! {
         instance_communication: Option<bool>,
     }
     only {
-        file_driver: (),
-        file_storage_dir: (),
-        iallocator: (),
+        file_driver: "loop",
     }
 }
 

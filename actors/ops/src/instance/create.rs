@@ -34,7 +34,7 @@ use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::disks::{check_disk, check_disk_size, create_disk_step};
+pub(crate) use self::disks::{check_directory, check_disk, check_disk_size, create_disk_step};
 use self::import::{Import, is_import};
 use self::log_lines::opening_lines;
 pub(crate) use self::mirrored::create_replica_step;

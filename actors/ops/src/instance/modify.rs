@@ -12,6 +12,7 @@ mod display_port;
 mod firewall;
 mod hotplug;
 mod new_primary;
+mod secondary;
 mod settings;
 mod values;
 
@@ -35,6 +36,7 @@ use super::checks::nics::{address_locks, keep_locks, network_locks};
 use super::checks::osparams::check_new_image;
 use super::create::{create_disk_step, create_replica_step};
 use crate::firewall::locks::{for_nics, for_requests};
+use crate::steps::allocator::locks_after_selection;
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros, with_allocated_sizes};
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::mirror::{Replicas, discard_step};
@@ -201,7 +203,9 @@ impl LogicalUnit for InstanceSetParams {
         }
         let target = self.pnode.as_ref().or(self.remote_node.as_ref());
         let target = target.map(|name| node::find(state, name)).transpose()?;
-        let nodes = guest::node_locks(instance.nodes().chain(target.map(|node| node.uuid)));
+        let candidates = secondary::candidates(self, state, instance);
+        let targets = candidates.iter().map(|node| node.uuid).chain(target.map(|node| node.uuid));
+        let nodes = guest::node_locks(instance.nodes().chain(targets));
         let current_networks =
             instance.nics.iter().filter_map(|nic| nic.network).filter(|_| !self.nics.is_empty());
         let current_networks =
@@ -219,6 +223,7 @@ impl LogicalUnit for InstanceSetParams {
         let instance = guest::find(state, &self.instance_name)?;
         let mut queries = disks::queries(self, state, instance)?;
         queries.extend(convert::queries(self, state)?);
+        queries.extend(secondary::queries(self, state, instance)?);
         if self.offline == Some(true) {
             queries.extend(guest::other_node_queries(state, instance));
         }
@@ -233,7 +238,15 @@ impl LogicalUnit for InstanceSetParams {
         Ok(queries)
     }
 
+    fn more_rounds(&self) -> u32 {
+        1 + u32::from(secondary::uses_allocator(self))
+    }
+
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        let allocator = secondary::external_query(self, state, facts);
+        if !allocator.is_empty() {
+            return allocator;
+        }
         let plan = build_plan(self, state, facts).ok();
         let plan = plan.filter(|plan| plan.changes_guest() && !plan.node.offline);
         let query = plan.and_then(|plan| {
@@ -340,6 +353,10 @@ impl LogicalUnit for InstanceSetParams {
                 .extend(old.nodes().map(|node| discard_step("disk", node, old.volume(disk, node))));
         }
         steps.extend(self.runtime_mem.map(|memory| balloon_step(old, memory)));
+        // A change of interfaces still needs the locks of its networks.
+        if secondary::uses_allocator(self) && old.nics == new.nics {
+            steps[0].keeps.get_or_insert_with(|| locks_after_selection(&old.name, new.nodes()));
+        }
         let addresses = address_locks(self.nics.iter().map(|change| &change.values));
         // The instance's lock is enough for the rules that it already has.
         let new_rules = &for_nics(&new.nics) - &for_nics(&old.nics);
@@ -356,6 +373,12 @@ impl LogicalUnit for InstanceSetParams {
 
 /// Applies all requested changes to a copy of the instance and returns the resulting plan.
 fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+    if secondary::uses_allocator(op) {
+        let (placed, line) = secondary::choose(op, state, facts)?;
+        let mut plan = build_plan(&placed, state, facts)?;
+        plan.log_lines.push(line);
+        return Ok(plan);
+    }
     let cluster = guest::cluster(state)?;
     let stored = guest::find(state, &op.instance_name)?.as_ref();
     // A changed default may have put the devices on another bus since they were last placed.

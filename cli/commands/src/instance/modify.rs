@@ -6,7 +6,7 @@ use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_modify;
-use gantry_framework::options::JobArgs;
+use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::device_change::{parse_disk_change, parse_nic_change};
 use gantry_framework::parse::params::{parse_backend_changes, parse_hypervisor_changes};
@@ -134,6 +134,16 @@ pub(crate) struct Args {
     /// The secondary node for a conversion to a mirrored template
     #[arg(short = 'n', long, value_name = "NODE")]
     node: Option<NodeName>,
+    /// Allocator that chooses the secondary node: hail (built in) or a program on the master
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
+    #[arg(conflicts_with = "node")]
+    iallocator: Option<Allocator>,
+    /// For a conversion to files: their subdirectory in the cluster's storage directory
+    #[arg(long, value_name = "DIR")]
+    file_storage_dir: Option<String>,
+    /// Driver for file disks; only `loop` works
+    #[arg(long, value_name = "DRIVER", value_parser = ["loop"])]
+    file_driver: Option<String>,
     #[command(flatten)]
     settings: super::settings::InstanceSettingsArgs,
     #[command(flatten)]
@@ -173,6 +183,8 @@ fn build_opcode(
         settings: args.settings.changes(),
         disk_template: args.disk_template,
         remote_node: args.node,
+        iallocator: args.iallocator.and_then(Allocator::into_name),
+        file_storage_dir: args.file_storage_dir,
         ext_params: args.ext_params.unwrap_or_default(),
         force: args.force,
         force_variant: args.force_variant,

@@ -39,7 +39,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         check_disk(op.disk_template, idx, disk)?;
     }
     check_adoption(op)?;
-    check_directory(op)
+    check_directory(op.disk_template, op.file_storage_dir.as_deref())
 }
 
 /// Checks the request for one new disk.
@@ -90,11 +90,14 @@ pub(super) fn is_adoption(op: &InstanceCreate) -> bool {
 }
 
 /// Checks that `file_storage_dir` stays below the cluster's directory, as in Ganeti.
-fn check_directory(op: &InstanceCreate) -> Result<(), Fault> {
-    let Some(directory) = &op.file_storage_dir else { return Ok(()) };
+pub(crate) fn check_directory(
+    template: DiskTemplate,
+    directory: Option<&str>,
+) -> Result<(), Fault> {
+    let Some(directory) = directory else { return Ok(()) };
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
-    if !op.disk_template.is_file_based() {
-        return refuse(format!("template {} has no file storage directory", op.disk_template));
+    if !template.is_file_based() {
+        return refuse(format!("template {template} has no file storage directory"));
     }
     if !is_normalized_abs_path(&format!("/{directory}")) || directory.chars().any(char::is_control)
     {

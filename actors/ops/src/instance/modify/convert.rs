@@ -17,9 +17,10 @@ use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use super::Plan;
-use crate::instance::create::{check_disk, check_enabled, create_replica_step};
+use crate::instance::create::{check_directory, check_disk, check_enabled, create_replica_step};
 use crate::instance::disks::replace::KEEPS_REPLICAS;
 use crate::steps::activation::activation_steps;
+use crate::steps::allocator::check_iallocator;
 use crate::steps::disk_sizes::size_of_copy;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
@@ -32,15 +33,18 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
     let problem = match op.disk_template {
         Some(DiskTemplate::Diskless) => "disk_template: remove the disks to make it diskless",
         Some(_) if !op.disks.is_empty() => "disk_template: change the disks in another command",
-        Some(template) if template.is_mirrored() && op.remote_node.is_none() => {
-            "remote_node: a mirrored template needs a secondary node; name it with -n"
-        }
         template
-            if op.remote_node.is_some() && !template.is_some_and(DiskTemplate::is_mirrored) =>
+            if (op.remote_node.is_some() || op.iallocator.is_some())
+                && !template.is_some_and(DiskTemplate::is_mirrored) =>
         {
-            "remote_node: only a conversion to a mirrored template takes a node"
+            "remote_node: only a conversion to a mirrored template takes a node or an allocator"
         }
-        _ => return Ok(()),
+        None if op.file_storage_dir.is_some() => "file_storage_dir: only a conversion takes it",
+        None => return Ok(()),
+        Some(template) => {
+            check_iallocator(op.iallocator.as_ref(), &[&op.remote_node])?;
+            return check_directory(template, op.file_storage_dir.as_deref());
+        }
     };
     Err(wrong_input(problem))
 }
@@ -59,7 +63,7 @@ fn is_live(plan: &Plan, new: DiskTemplate) -> bool {
 }
 
 /// Returns the instance with disks of the new template, which still have their old ids and sizes.
-fn converted_instance(
+pub(super) fn converted_instance(
     op: &InstanceSetParams,
     state: &ClusterState,
 ) -> Result<Option<Instance>, Fault> {
@@ -116,7 +120,8 @@ fn choose_location(
     };
     check_disk(template, index as usize, &request)?;
     let ext_params = &op.ext_params;
-    let new = NewDisk { uuid, index, instance, pool, directory: None, ext_params, defaults };
+    let directory = op.file_storage_dir.as_deref();
+    let new = NewDisk { uuid, index, instance, pool, directory, ext_params, defaults };
     let mut location = (template.rules().locate)(&new);
     if let Some((_, name)) = kept {
         location.rename_data_volume(name);

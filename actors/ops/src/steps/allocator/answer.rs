@@ -27,6 +27,17 @@ pub(super) fn parse_result(allocator: &str, answer: &str) -> Result<Value, Fault
     Ok(result.clone())
 }
 
+/// Returns the node of an answer to `allocate-secondary`.
+pub(super) fn parse_node(allocator: &str, answer: &str) -> Result<String, Fault> {
+    match parse_result(allocator, answer)? {
+        Value::String(name) => Ok(name),
+        other => {
+            let text = format!("iallocator '{allocator}' returned {other}, not the name of a node");
+            Err(Fault::new(FaultCode::EnvironmentError, text))
+        }
+    }
+}
+
 /// Returns the selected node names, and checks that there are `n_nodes` of them.
 pub(super) fn parse_nodes(
     allocator: &str,

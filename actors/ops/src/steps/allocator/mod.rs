@@ -187,6 +187,8 @@ pub(crate) enum RequestKind<'a> {
     Allocate(&'a InstanceCreate),
     /// An instance that leaves its secondary node, or its primary node if it has no secondary.
     Relocate(&'a Instance),
+    /// An instance that gets its first secondary node.
+    AllocateSecondary(&'a Instance),
     /// Several new instances.
     MultiAllocate(&'a [InstanceCreate]),
     /// Instances that are evacuated from their nodes or their group.
@@ -229,7 +231,7 @@ impl AllocationRequest<'_> {
             RequestKind::Allocate(op) => !op.ignore_ipolicy,
             RequestKind::MultiAllocate(ops) => ops.iter().any(|op| !op.ignore_ipolicy),
             RequestKind::Evacuate(evacuation) => !evacuation.ignore_ratios,
-            RequestKind::Relocate(_) => false,
+            RequestKind::AllocateSecondary(_) | RequestKind::Relocate(_) => false,
         };
         if applies {
             Defaults { cluster: self.cluster, group }.policy()
@@ -298,6 +300,9 @@ impl AllocationRequest<'_> {
         let n_required = if let RequestKind::Allocate(op) = self.kind { n_nodes(op) } else { 1 };
         let selected = match self.allocator {
             BUILT_IN => self.select_built_in()?,
+            _ if matches!(self.kind, RequestKind::AllocateSecondary(_)) => {
+                vec![answer::parse_node(self.allocator, self.external_response()?)?]
+            }
             _ => answer::parse_nodes(self.allocator, self.external_response()?, n_required)?,
         };
         selected.iter().map(|name| self.resolve_node(name)).collect()
@@ -341,6 +346,7 @@ impl AllocationRequest<'_> {
         let answer = self.run_built_in()?;
         match answer.result {
             AnswerResult::Nodes(names) if answer.success => Ok(names),
+            AnswerResult::Node(name) if answer.success => Ok(vec![name]),
             _ => Err(answer::allocation_error(BUILT_IN, &answer.info)),
         }
     }
@@ -391,7 +397,7 @@ impl AllocationRequest<'_> {
                 Ok(Request::MultiAllocate(instances.collect()))
             }
             RequestKind::Evacuate(evacuation) => batch::evacuation_request(evacuation, description),
-            RequestKind::Relocate(instance) => {
+            RequestKind::Relocate(instance) | RequestKind::AllocateSecondary(instance) => {
                 let idx = instance_index(description, instance)?;
                 let described = description.instance(idx);
                 let primary = described.primary;
@@ -401,7 +407,10 @@ impl AllocationRequest<'_> {
                     let is_current = [primary, from].contains(&NodeIdx::new(index));
                     node.is_offline |= !is_current && !self.candidates.contains(&node.name);
                 }
-                Ok(Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] })
+                Ok(match self.kind {
+                    RequestKind::AllocateSecondary(_) => Request::AllocateSecondary(idx),
+                    _ => Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] },
+                })
             }
         }
     }

@@ -77,7 +77,7 @@ impl<'a> NodeDescriber<'a> {
             RequestKind::Allocate(_) | RequestKind::MultiAllocate(_) | RequestKind::Evacuate(_) => {
                 false
             }
-            RequestKind::Relocate(instance) => {
+            RequestKind::Relocate(instance) | RequestKind::AllocateSecondary(instance) => {
                 let is_candidate =
                     self.request.candidates.iter().any(|name| name == node.name.as_str());
                 instance.nodes().all(|current| current != node.uuid) && !is_candidate
@@ -207,6 +207,9 @@ fn request_json(request: &AllocationRequest<'_>) -> Value {
                     "type": "node-evacuate", "instances": names, "evac_mode": mode,
                 }),
             }
+        }
+        RequestKind::AllocateSecondary(instance) => {
+            json!({ "type": "allocate-secondary", "name": instance.name })
         }
         RequestKind::Relocate(instance) => json!({
             "type": "relocate",
