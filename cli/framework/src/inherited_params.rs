@@ -101,10 +101,10 @@ pub struct InheritedArgs {
     #[arg(short = 'D', long, value_name = "TEMPLATE:KEY=VALUE,...",
         value_parser = parse_named_key_values)]
     disk_parameters: Vec<(String, KeyValues)>,
-    /// Resources that the hypervisor itself uses (not implemented yet)
+    /// Memory and CPUs that instances cannot use, for example kvm:mem_node=4096 (MiB)
     #[arg(long, value_name = "HV:KEY=VALUE,...", value_parser = parse_named_key_values)]
     hypervisor_state: Vec<(String, KeyValues)>,
-    /// Resources that the storage itself uses (not implemented yet)
+    /// Space that disks cannot use, for example plain/xenvg:disk_reserved=10240 (MiB)
     #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values)]
     disk_state: Vec<(String, KeyValues)>,
 }

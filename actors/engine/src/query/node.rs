@@ -318,8 +318,10 @@ const LIVE_COLUMNS: &[Column<Node>] = &[
         "CNOs",
         Number,
         "Number of logical processors used by the node OS (dom0 for Xen)",
-        // Guests are ordinary processes, so the node OS may use all processors.
-        |_, live, node| info_cell(live, node, |info| number(info.cpus))
+        // Guests are ordinary processes, so the node OS may use all processors by default.
+        |_, live, node| info_cell(live, node, |info| {
+            number(if info.cpus_node > 0 { info.cpus_node } else { info.cpus })
+        })
     ),
     column!(
         "cnodes",

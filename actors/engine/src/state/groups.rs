@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::reserves::Reserves;
 use gantry_model::config::{Defaults, Instance, Node, NodeGroup};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, NodeUuid};
@@ -24,6 +25,12 @@ impl ClusterState {
     pub fn defaults_on(&self, node: NodeUuid) -> Option<Defaults<'_>> {
         let group = self.group_of(node).and_then(|group| self.groups.get(&group));
         Some(Defaults { cluster: self.cluster.as_ref()?, group: group.map(Arc::as_ref) })
+    }
+
+    /// The resources that a node does not offer to instances.
+    #[must_use]
+    pub fn reserves_of(&self, node: NodeUuid) -> Option<Reserves<'_>> {
+        Some(Reserves { defaults: self.defaults_on(node)?, node: self.nodes.get(&node)? })
     }
 
     /// The group of a node.

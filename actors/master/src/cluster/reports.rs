@@ -12,6 +12,7 @@ use gantry_model::messages::{
     ReportLocal,
 };
 use gantry_model::names::NodeName;
+use gantry_model::rpc::report::ReportEvent;
 use gantry_runtime::{Context, Handler, Reply, Sender};
 use gantry_wire::{BootId, NodeId, Role};
 use tokio::sync::broadcast::error::RecvError;
@@ -50,7 +51,7 @@ impl Handler<QueryStamp> for ClusterActor {
 impl Handler<Report> for ClusterActor {
     fn handle(
         &mut self,
-        message: Report,
+        mut message: Report,
         reply: Reply<Result<ReportAck, Fault>>,
         ctx: &mut Context<Self>,
     ) {
@@ -61,12 +62,16 @@ impl Handler<Report> for ClusterActor {
             reply.send(Ok(ReportAck::NotAMember));
             return;
         }
+        if let Some(reserves) = self.context.state().reserves_of(message.node) {
+            for event in &mut message.events {
+                if let ReportEvent::Info(info) | ReportEvent::Full { info, .. } = event {
+                    reserves.apply_to_info(info);
+                }
+            }
+        }
         self.status_changes.record(&self.context.state(), &message);
         let is_measurement = self.observed.node(message.node).is_some_and(|known| known.connected)
-            && message
-                .events
-                .iter()
-                .all(|event| matches!(event, gantry_model::rpc::report::ReportEvent::Info(_)));
+            && message.events.iter().all(|event| matches!(event, ReportEvent::Info(_)));
         let observed =
             if is_measurement { Arc::make_mut(&mut self.observed) } else { self.observed_mut() };
         let node = message.node;

@@ -169,7 +169,10 @@ pub(crate) async fn gather_facts(
         let facts = facts_from_reply(&context, &queries, answer);
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
     }
-    for (_, query, fact) in &mut answers {
+    for (node, query, fact) in &mut answers {
+        if let Some(reserves) = context.state().reserves_of(*node) {
+            reserves.apply_to_fact(query, fact);
+        }
         secrets::receive_fact(&context, query, fact).await;
     }
     let seed = std::array::from_fn(|_| context.system.platform().random_u64());

@@ -29,6 +29,7 @@ mod policy;
 mod rate_limits;
 pub mod replicas;
 pub mod repository_key;
+pub mod reserves;
 pub mod running;
 mod settings;
 mod snapshot;

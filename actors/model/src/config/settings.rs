@@ -142,8 +142,8 @@ pub enum JobPlacement {
 /// The valid keys of `hv_state`.
 pub const HV_STATE_KEYS: [&str; 5] = ["cpu_node", "cpu_total", "mem_hv", "mem_node", "mem_total"];
 
-/// The valid keys of `disk_state`.
-pub const DISK_STATE_KEYS: [&str; 3] = ["disk_overhead", "disk_reserved", "disk_total"];
+/// The valid keys of `disk_state`. Ganeti also has `disk_total`, which is always measured here.
+pub const DISK_STATE_KEYS: [&str; 2] = ["disk_overhead", "disk_reserved"];
 
 /// The compression tools of a new cluster, as in Ganeti.
 pub const COMPRESSION_TOOLS: [&str; 3] = ["gzip", "gzip-fast", "gzip-slow"];

@@ -44,6 +44,8 @@ pub struct NodeInfo {
     /// hangs are those of its last answer.
     pub storage_problems: Vec<Problem>,
     pub cpus: u32,
+    /// The vCPUs that count for the node itself. The master fills it in from `hv_state`.
+    pub cpus_node: u32,
     pub booted: Timestamp,
     /// The kernel's id for the current boot; nil if unknown.
     pub boot_id: Uuid,

@@ -64,10 +64,10 @@ pub(crate) struct Args {
     /// Node parameters, for example exclusive_storage or oob_program
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
-    /// Resources that the hypervisor itself uses (not implemented yet)
+    /// Memory and CPUs that instances cannot use, for example kvm:mem_node=4096 (MiB)
     #[arg(long, value_name = "HV:KEY=VALUE,...", value_parser = parse_named_key_values)]
     hypervisor_state: Vec<(String, KeyValues)>,
-    /// Resources that the storage itself uses (not implemented yet)
+    /// Space that disks cannot use, for example plain/xenvg:disk_reserved=10240 (MiB)
     #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values)]
     disk_state: Vec<(String, KeyValues)>,
     /// Ignored: nodes use certificates instead of ssh

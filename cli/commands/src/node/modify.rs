@@ -75,10 +75,10 @@ pub(crate) struct Args {
     /// Record whether the machine of the node is powered; requires a fence_agent or an oob_program
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     node_powered: Option<Choice>,
-    /// Resources that the hypervisor itself uses (not implemented yet)
+    /// Memory and CPUs that instances cannot use, for example kvm:mem_node=4096 (MiB)
     #[arg(long, value_name = "HV:KEY=VALUE,...", value_parser = parse_named_key_values)]
     hypervisor_state: Vec<(String, KeyValues)>,
-    /// Resources that the storage itself uses (not implemented yet)
+    /// Space that disks cannot use, for example plain/xenvg:disk_reserved=10240 (MiB)
     #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values)]
     disk_state: Vec<(String, KeyValues)>,
     /// Do not ask for confirmation. With --offline=yes, ignore instances that run on the node, and

@@ -51,6 +51,7 @@ pub(super) fn info(memory_free: u64) -> NodeInfo {
         firewall_obstacle: None,
         hypervisors: vec![(HypervisorKind::Fake, "fake".into())],
         live_migration: vec![HypervisorKind::Fake],
+        cpus_node: 0,
     }
 }
 

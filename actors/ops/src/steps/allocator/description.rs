@@ -127,9 +127,7 @@ fn describe_node(
         own_memory_mib: saturating_i64(info.memory_node.0),
         free_memory_mib: saturating_i64(memory_free.0),
         n_cpus: f64::from(info.cpus),
-        // No CPUs are reserved for the node's own system, which may use all of them. The policy's
-        // vCPU ratio applies only to instances.
-        n_own_cpus: 0,
+        n_own_cpus: info.cpus_node.into(),
         is_offline: false,
         n_spindles: 1,
         tags: node.tags.clone(),

@@ -115,7 +115,7 @@ impl<'a> NodeDescriber<'a> {
                 ("free_spindles", json!(spindles.unwrap_or_default().free)),
                 ("total_cpus", json!(info.cpus)),
                 // Unlike Ganeti, whose allocators count all CPUs as used by the node itself.
-                ("reserved_cpus", json!(0)),
+                ("reserved_cpus", json!(info.cpus_node)),
                 ("i_pri_memory", json!(self.maxmem_mib.get(&node.uuid).unwrap_or(&0))),
                 ("i_pri_up_memory", json!(self.committed.total_maxmem(node.uuid))),
             ];

@@ -25,13 +25,6 @@ use gantry_model::params::is_normalized_abs_path;
 use crate::cluster::allocators::AllocatorArgs;
 use crate::cluster::master_ip::{MasterIpArgs, parse_master_ip};
 
-/// Marks the help text of an option whose value is stored but has no effect.
-macro_rules! later {
-    ($text:literal) => {
-        concat!($text, " (not implemented yet)")
-    };
-}
-
 /// The default volume group, as in Ganeti.
 const VG_DEFAULT: &str = "xenvg";
 
@@ -51,8 +44,11 @@ pub(super) struct SettingsArgs {
         help = "IP address of this node for disk replication"
     )]
     secondary_ip: Option<String>,
-    #[arg(long, value_name = "4|6",
-        help = later!("IP version between nodes; the default is that of the address"))]
+    #[arg(
+        long,
+        value_name = "4|6",
+        help = "IP version between nodes; the default is that of the address"
+    )]
     primary_ip_version: Option<String>,
     /// LVM volume group for the disks of template `plain`; the default is xenvg
     ///
@@ -99,10 +95,10 @@ pub(super) struct SettingsArgs {
         help = "Default parameters of a disk template, for example drbd:protocol=C")]
     disk_parameters: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "HV:KEY=VALUE,...", value_parser = parse_named_key_values,
-        help = later!("Resources that a hypervisor itself uses on a node"))]
+        help = "Memory and CPUs that instances cannot use, for example kvm:mem_node=4096 (MiB)")]
     hypervisor_state: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values,
-        help = later!("Resources that the storage itself uses on a node"))]
+        help = "Space that disks cannot use, for example plain/xenvg:disk_reserved=10240 (MiB)")]
     disk_state: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "IMAGE", value_parser = parse_image,
         help = "Image of the guest that runs untrusted OS scripts: a path or a URL")]
