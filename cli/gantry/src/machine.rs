@@ -35,7 +35,7 @@ use crate::bridges::default_nic_params;
 use crate::cluster_address;
 use crate::demo::{DemoOptions, run_demo};
 use crate::doctor::{Host, run_checks};
-use crate::node_address::{choose_address, validate_address};
+use crate::node_address::{choose_address, restrict_to_version, validate_address};
 
 /// For tests: the failpoint in a node call or a commit at which the daemon kills itself (the
 /// daemon's module `failpoints`). A release has none.
@@ -244,7 +244,10 @@ async fn initialise(args: InitArgs) -> Result<InitSummary, DaemonError> {
         Some(name) => name,
         None => host_name()?,
     };
-    let address = choose_address(args.address, &node_name).await?;
+    let mut address = choose_address(args.address, &node_name).await?;
+    if let Some(version) = args.settings.primary_ip_version {
+        address = restrict_to_version(address, version).await?;
+    }
     let file_storage_dir =
         args.file_storage_dir.unwrap_or_else(|| state_dir.path().join("file-storage"));
     let mut settings = args.settings;

@@ -29,6 +29,23 @@ pub(crate) async fn choose_address(
     outside.ok_or_else(|| loopback_error(&address))
 }
 
+/// Returns the address in this IP version, for `--primary-ip-version`. A name with addresses of
+/// both versions is replaced by one of them.
+pub(crate) async fn restrict_to_version(
+    address: String,
+    version: u8,
+) -> Result<String, DaemonError> {
+    let found: Vec<_> = tokio::net::lookup_host(&address).await.into_iter().flatten().collect();
+    let fits = |candidate: &SocketAddr| candidate.is_ipv6() == (version == 6);
+    match found.iter().copied().find(fits) {
+        Some(_) if found.iter().all(fits) => Ok(address),
+        Some(chosen) => Ok(chosen.to_string()),
+        None => Err(DaemonError::Input(format!(
+            "--primary-ip-version: {address} has no IPv{version} address; give one with --address"
+        ))),
+    }
+}
+
 /// Returns the operator's address if other machines can use it to reach this one.
 pub(crate) async fn validate_address(address: String) -> Result<String, DaemonError> {
     if let Ok(socket_addr) = address.parse::<SocketAddr>() {

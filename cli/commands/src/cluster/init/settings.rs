@@ -47,7 +47,7 @@ pub(super) struct SettingsArgs {
     #[arg(
         long,
         value_name = "4|6",
-        help = "IP version between nodes; the default is that of the address"
+        help = "IP version of this node's address and of the master IP"
     )]
     primary_ip_version: Option<String>,
     /// LVM volume group for the disks of template `plain`; the default is xenvg
