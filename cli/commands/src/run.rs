@@ -46,6 +46,7 @@ pub async fn run(
         interrupt = std::future::pending().boxed();
     }
     let mut ctx = Context::new(io, globals, machine, connect, noun, verb);
+    ctx.program = args.first().map_or(Program::Gantry, |path| Program::from_path(path));
     let log = is_logged.then(|| CommandLog::begin(&ctx, &args));
     let result = tokio::select! {
         biased;
@@ -54,7 +55,7 @@ pub async fn run(
             Err(CommandError::new(CommandErrorKind::Interrupted, Failure::Interrupted))
         }
     };
-    let program = args.first().map_or(Program::Gantry, |path| Program::from_path(path));
+    let program = ctx.program;
     let code = finish(&mut ctx, program, result).await;
     if let Some(log) = log {
         log.end(&ctx, code);

@@ -21,6 +21,7 @@ use crate::error::CommandError;
 use crate::io::Io;
 use crate::machine::Machine;
 use crate::options::{GlobalArgs, OpOptions};
+use crate::program::Program;
 
 /// Timeout for closing the connection to the daemon. Without a clean close, the daemon keeps the
 /// connection until its idle timeout. A higher value delays the exit when the daemon is down.
@@ -127,6 +128,8 @@ pub struct Context<'a> {
     pub hint_if_interrupted: Option<String>,
     /// The job that the command is waiting for. Its number is printed on Ctrl-C.
     pub awaited_job: Option<JobId>,
+    /// The name under which the program was called.
+    pub program: Program,
 }
 
 impl<'a> Context<'a> {
@@ -151,6 +154,7 @@ impl<'a> Context<'a> {
             typed_names: None,
             hint_if_interrupted: None,
             awaited_job: None,
+            program: Program::Gantry,
         }
     }
 

@@ -17,12 +17,12 @@ fn join(shell: &mut Shell, node: usize, printed: &str) {
 fn a_node_is_added_readded_and_removed() {
     let mut shell = Shell::new(Cluster::with_one_node());
     let node = shell.cluster.allocate_node();
-    let printed = shell.run_ok("gnt-node add node2.t");
+    let printed = shell.run_ok("gnt-node add --print-token node2.t");
     join(&mut shell, node, &printed);
     let uuids = shell.list("node", "name,uuid");
     shell.cluster.kill(node);
     std::fs::remove_dir_all(&shell.cluster.node(node).state_dir).expect("reinstalled");
-    let printed = shell.run_ok("gnt-node add --readd node2.t");
+    let printed = shell.run_ok("gnt-node add --print-token --readd node2.t");
     join(&mut shell, node, &printed);
     assert_eq!(shell.list("node", "name,uuid"), uuids);
     shell.run_confirmed("gnt-node remove node2");

@@ -272,7 +272,7 @@ fn report_failure(ctx: &mut Context<'_>, failure: MergeFailure) -> CommandError 
         }
         MergeState::NodePending { node, tags } => error
             .without_hints()
-            .hint(format!("to move it by hand, run `gnt-node add --readd {node}`"))
+            .hint(format!("to move it by hand, run `gantry node add --readd {node}`"))
             .hint(format!("to give it up, run `gnt-node remove-tags {node} {}`", tags.join(" ")))
             .hint(RESUME_HINT),
         MergeState::Unfinished => error.hint(RESUME_HINT),

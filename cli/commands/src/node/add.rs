@@ -1,6 +1,6 @@
 //! The `gantry node add` command.
 //!
-//! It only issues a token. The new node then uses the token with `gantry join`.
+//! It issues a token, which the new node uses with `gantry join`: by hand, or through ssh.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -14,6 +14,7 @@ use gantry_framework::parse::ParseError;
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
+use gantry_framework::program::Program;
 use gantry_framework::spelling::find_nearest;
 use gantry_model::config::{JoinOptions, NodeChange, NodeGroup};
 use gantry_model::errors::{Fault, FaultCode};
@@ -23,10 +24,15 @@ use gantry_model::names::NodeName;
 use gantry_model::units::Millis;
 use serde_json::json;
 
+use super::ssh_join::{SshLogin, query_ssh_port};
+
 /// Add a machine to the cluster as a node
 ///
-/// The command prints a one-time token, and the command to run on the new machine. Anyone who has
-/// the token can join as this node, once, until it expires.
+/// With --ssh, the command logs in to the machine as root, joins it, and starts its daemon. Gantry
+/// must be installed there. As in Ganeti, this is the default of the `gnt-node` program.
+///
+/// With --print-token, the default of the `gantry` program, it prints a one-time token and the
+/// command to run on the machine. Anyone who has the token can join as this node until it expires.
 ///
 /// With --readd, a node rejoins the cluster: one that has lost its disk or its log, or a new
 /// machine with the name of an old one. It keeps its instances, addresses and parameters, and is no
@@ -36,9 +42,9 @@ use serde_json::json;
 /// this: with --witness it stores a copy of the cluster's state and votes, but it never becomes the
 /// master, and it runs no instances unless you add --vm-capable=yes.
 ///
-/// Example: gantry node add --valid 2h node2.example
+/// Example: gantry node add --print-token --valid 2h node2.example
 ///
-/// Example: gantry node add --readd node2.example
+/// Example: gantry node add --readd --print-token node2.example
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// Name of the new node
@@ -70,10 +76,16 @@ pub(crate) struct Args {
     /// Space that disks cannot use, for example plain/xenvg:disk_reserved=10240 (MiB)
     #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values)]
     disk_state: Vec<(String, KeyValues)>,
-    /// Ignored: nodes use certificates instead of ssh
+    /// Join the machine through ssh, and fail if that is not possible
+    #[arg(long, conflicts_with = "print_token")]
+    ssh: bool,
+    /// Only print the token with which the machine can join
+    #[arg(long)]
+    print_token: bool,
+    /// Accept the ssh host key of a machine that is not in known_hosts yet
     #[arg(long)]
     no_ssh_key_check: bool,
-    /// Ignored: nodes use certificates instead of ssh
+    /// Ignored: the machine's ssh setup is never changed
     #[arg(long)]
     no_node_setup: bool,
     /// Ignored: a machine that is in another cluster must leave that first
@@ -97,14 +109,20 @@ fn parse_validity(text: &str) -> Result<Millis, ParseError> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    if args.no_ssh_key_check || args.no_node_setup {
-        ctx.warn("Note: ssh options are ignored, because nodes use certificates.")?;
-    }
     let (options, change) = if args.readd {
         build_readd_options(ctx, &args).await?
     } else {
         (build_join_options(ctx, &args).await?, None)
     };
+    let mut login = None;
+    if args.ssh || (ctx.program != Program::Gantry && !args.print_token) {
+        let ndparams = parse_single_node_parameters(args.node_parameters.as_ref())?;
+        login = Some(SshLogin {
+            node: args.node_name.clone(),
+            port: query_ssh_port(ctx, &args.node_name, options.group, &ndparams).await?,
+            accepts_new_key: args.no_ssh_key_check,
+        });
+    }
     let readd = change.map(Box::new);
     let reason = ctx.reason();
     let name = args.node_name;
@@ -126,6 +144,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         )),
         _ => error.into(),
     })?;
+    if let Some(login) = login {
+        return login.join(ctx, &issued.token, issued.address.as_deref(), args.readd).await;
+    }
     // Without an address, the node detects its own. Its name often resolves to 127.0.1.1 locally.
     let address = issued.address.map(|address| format!("--address {address} ")).unwrap_or_default();
     let join = format!("gantry join {address}{}", issued.token);

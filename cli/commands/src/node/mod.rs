@@ -20,6 +20,7 @@ mod powercycle;
 mod remove;
 mod repair_storage;
 mod restricted_command;
+mod ssh_join;
 mod tags;
 mod volumes;
 

@@ -26,8 +26,8 @@ async fn list_and_info() {
 #[tokio::test(start_paused = true)]
 async fn add_and_remove() {
     let lines = [
-        "gnt-node add node3.example",
-        "gnt-node add --valid 1d --json node3.example",
+        "gnt-node add --print-token node3.example",
+        "gnt-node add --print-token --valid 1d --json node3.example",
         "gnt-node remove node2.example",
     ];
     Session::new().check("node-add", &lines).await;
@@ -38,11 +38,11 @@ async fn add_and_remove() {
 async fn add_passes_the_join_options_to_the_token_request() {
     let session = Session::new();
     let lines = [
-        "gnt-node add -g default --master-capable no --vm-capable=no -s 192.0.2.103 \
+        "gnt-node add --print-token -g default --master-capable no --vm-capable=no -s 192.0.2.103 \
          --node-parameters ssh_port=22 --hypervisor-state kvm:mem_node=512 \
          --disk-state plain/xenvg:disk_reserved=10 --no-ssh-key-check --no-node-setup \
          --force-join --priority low --reason room -v node3.example",
-        "gnt-node add node1.example",
+        "gnt-node add --print-token node1.example",
     ];
     session.check("node-add-options", &lines).await;
     let request = session.cluster.token_request().expect("a token was requested");
@@ -63,9 +63,9 @@ async fn add_passes_the_join_options_to_the_token_request() {
 async fn readd_requests_a_token_for_an_existing_node() {
     let session = Session::new();
     let lines = [
-        "gnt-node add --readd node1.example",
-        "gnt-node add --readd node7.example",
-        "gnt-node add --readd --vm-capable yes -s 192.0.2.7 node2.example",
+        "gnt-node add --print-token --readd node1.example",
+        "gnt-node add --print-token --readd node7.example",
+        "gnt-node add --print-token --readd --vm-capable yes -s 192.0.2.7 node2.example",
     ];
     session.check("node-readd", &lines).await;
     let request = session.cluster.token_request().expect("a token was requested");
