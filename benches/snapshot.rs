@@ -195,5 +195,6 @@ fn add_instance_delta(number: usize) -> anyhow::Result<ConfigDelta> {
         tags: Vec::new(),
         network_port: None,
         machine: Default::default(),
+        forthcoming: None,
     })))
 }

@@ -122,5 +122,6 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
         tags: Vec::new(),
         network_port: None,
         machine: Default::default(),
+        forthcoming: None,
     })
 }

@@ -131,6 +131,7 @@ pub(crate) fn instance() -> Instance {
         tags: Vec::new(),
         network_port: None,
         machine: Default::default(),
+        forthcoming: None,
     }
 }
 

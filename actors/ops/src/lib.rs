@@ -187,6 +187,7 @@ pub fn stops_guest(op: &OpCode) -> Option<(&InstanceName, Millis)> {
 /// # Errors
 /// The unit's fault, or `InternalError` if it panics.
 pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    instance::create::forthcoming::check_applicable(op, state)?;
     let call = || {
         on_opcode!(op, unit => {
             let mut queries = unit.facts(state)?;

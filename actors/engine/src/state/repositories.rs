@@ -132,6 +132,7 @@ pub(super) fn is_covered(instance: &Instance, repository: &Repository) -> bool {
         instance.disks.is_empty() || instance.disk_template.rules().kind != DiskKind::Fake;
     has_data
         && !is_drill_copy(instance)
+        && instance.forthcoming.is_none()
         && repository.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
 }
 

@@ -10,6 +10,7 @@ use crate::config::{Address, Disk, DiskTemplate, Nic, Replica, Snapshot, Volume}
 use crate::config::{InstanceSettings, RateLimits};
 use crate::ids::{InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial};
 use crate::names::InstanceName;
+use crate::opcodes::DiskRequest;
 use crate::params::{BackendOverrides, HvOverrides, HvParams, HypervisorKind, PrivateParams};
 use crate::units::{MiB, Timestamp};
 
@@ -116,9 +117,31 @@ pub struct Instance {
     /// The identity of the guest, and the addresses of its devices.
     #[serde(default)]
     pub machine: Machine,
+    /// Set while the instance is only a reservation. It has no `disks` until it is committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forthcoming: Option<Box<Forthcoming>>,
+}
+
+/// What a forthcoming instance gets when it is committed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Forthcoming {
+    pub disks: Vec<DiskRequest>,
+    /// The subdirectory for disk files.
+    pub file_storage_dir: Option<String>,
 }
 
 impl Instance {
+    /// The disks that a forthcoming instance will get.
+    pub fn planned_disks(&self) -> impl Iterator<Item = &DiskRequest> + Clone {
+        self.forthcoming.iter().flat_map(|forthcoming| &forthcoming.disks)
+    }
+
+    /// The sizes of the disks, even if they are only planned.
+    pub fn disk_sizes(&self) -> impl Iterator<Item = MiB> {
+        self.disks.iter().map(|disk| disk.size).chain(self.planned_disks().map(|disk| disk.size))
+    }
+
     #[must_use]
     pub fn hypervisor(&self) -> HypervisorKind {
         self.hvparams.kind()

@@ -44,7 +44,7 @@ pub use disk::{
     Volume,
 };
 pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
-pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};
+pub use instance::{AdminState, Forthcoming, GuestSpec, Instance, OpenMigration};
 pub use instance_settings::{
     AllowedValues, InstanceSettings, SettingError, SnapshotPolicy, StartOrder,
 };

@@ -110,11 +110,13 @@ opcode! {
         helper_startup_timeout: Seconds = HELPER_STARTUP_TIMEOUT,
         /// How long a helper guest may take to install the OS and shut down.
         helper_shutdown_timeout: Seconds = HELPER_SHUTDOWN_TIMEOUT,
+        /// Only reserve the name, the addresses and a place on the nodes.
+        forthcoming: bool,
+        /// Create the forthcoming instance of this name. It keeps its nodes, disks and interfaces.
+        commit: bool,
     }
     only {
-        commit: false,
         file_driver: "loop",
-        forthcoming: false,
         source_instance_name: (),
         source_shutdown_timeout: 120,
         source_x509_ca: (),
@@ -267,6 +269,8 @@ impl InstanceCreate {
             instance_communication: false,
             helper_startup_timeout: HELPER_STARTUP_TIMEOUT,
             helper_shutdown_timeout: HELPER_SHUTDOWN_TIMEOUT,
+            forthcoming: false,
+            commit: false,
         }
     }
 }
@@ -474,6 +478,8 @@ impl InstanceSetParams {
             disk_template: None,
             ext_params: BTreeMap::new(),
             remote_node: None,
+            iallocator: None,
+            file_storage_dir: None,
             force: false,
             ignore_ipolicy: false,
             conflicts_check: true,

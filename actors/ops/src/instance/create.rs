@@ -4,6 +4,7 @@ mod clone;
 mod content;
 mod disks;
 mod drill;
+pub(crate) mod forthcoming;
 mod import;
 mod live;
 mod log_lines;
@@ -118,10 +119,15 @@ impl LogicalUnit for InstanceCreate {
     type Plan = Plan;
 
     fn check_arguments(&self) -> Result<(), Fault> {
-        import::check_arguments(self).and_then(|()| check_values(self))
+        import::check_arguments(self)?;
+        forthcoming::check_arguments(self)?;
+        if self.commit { Ok(()) } else { check_values(self) }
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        if self.commit {
+            return forthcoming::commit_locks(self, stage, state);
+        }
         // If both request the same lock, the import's stronger mode wins.
         let networks: BTreeMap<_, _> =
             network_locks(state, self.nics.iter()).chain(import::locks(self, state)).collect();
@@ -149,6 +155,9 @@ impl LogicalUnit for InstanceCreate {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        if self.commit {
+            return queries(&forthcoming::complete_commit(self, state)?, state);
+        }
         check_enabled(self.disk_template, guest::cluster(state)?)?;
         if is_import(self) { import::queries(self, state) } else { queries(self, state) }
     }
@@ -158,6 +167,10 @@ impl LogicalUnit for InstanceCreate {
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        if self.commit {
+            let op = forthcoming::complete_commit(self, state);
+            return op.map(|op| last_queries(&op, state, facts)).unwrap_or_default();
+        }
         if !is_import(self) {
             return last_queries(self, state, facts);
         }
@@ -182,6 +195,8 @@ impl LogicalUnit for InstanceCreate {
             import.machine.apply(&mut instance, &hvparams);
             let spec = guest::spec(state, &instance, plan.spec.epoch)?;
             Plan { instance, spec, import: Some(import), ..plan }
+        } else if self.commit {
+            build_plan(&forthcoming::complete_commit(self, state)?, state, facts)?
         } else {
             build_plan(self, state, facts)?
         };
@@ -205,6 +220,7 @@ impl LogicalUnit for InstanceCreate {
             return Some(hook(state, plan.instance.nodes()));
         }
         let nodes: Vec<NodeUuid> = match self.pnode {
+            _ if self.commit => forthcoming::find(self, state).ok()?.nodes().collect(),
             // The allocator may select any of these nodes.
             None => allocable_nodes(state).iter().map(|node| node.uuid).collect(),
             Some(_) => {
@@ -228,14 +244,23 @@ impl LogicalUnit for InstanceCreate {
     /// Disks that already read as zeros are not wiped.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
+        if self.forthcoming {
+            return vec![reserve_step(self, plan)];
+        }
         let mut steps = disk_steps(plan);
         if !steps.is_empty() {
             let ports = links::reserve_ports_step(instance, instance.disks.iter(), None);
-            steps.splice(..0, reserve_addresses_step(plan).into_iter().chain(ports));
+            let addresses = reserve_addresses_step(plan).filter(|_| !self.commit);
+            steps.splice(..0, addresses.into_iter().chain(ports));
         }
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
         let sized = disk_sizes::with_allocated_sizes(instance, done);
         let mut add_step = add_to_config_step(plan, &sized);
+        if self.commit
+            && let StepAction::Config(deltas) = &mut add_step.action
+        {
+            deltas.insert(0, ConfigDelta::InstanceRemove { instance: instance.uuid });
+        }
         match steps.first_mut() {
             Some(first) => {
                 first.log_message = Some(opening_lines(self, plan));
@@ -285,7 +310,11 @@ impl LogicalUnit for InstanceCreate {
         let rules = firewall::locks::for_nics(&instance.nics);
         keep_locks(
             steps,
-            &Vec::from_iter(address_locks(self.nics.iter()).chain(networks).chain(rules)),
+            &Vec::from_iter(
+                address_locks(self.nics.iter().filter(|_| !self.commit))
+                    .chain(networks)
+                    .chain(rules),
+            ),
         )
     }
 
@@ -403,7 +432,8 @@ fn can_run_query(spec: &GuestSpec) -> FactQuery {
 /// Builds the plan and checks everything except whether the node can run the guest.
 fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
     let cluster = guest::cluster(state)?;
-    if state.instance_by_name(&op.instance_name).is_some() {
+    let reserved = op.commit.then(|| forthcoming::find(op, state)).transpose()?;
+    if reserved.is_none() && state.instance_by_name(&op.instance_name).is_some() {
         let text = format!("Instance '{}' is already in the cluster", op.instance_name);
         return Err(Fault::new(FaultCode::AlreadyExists, text));
     }
@@ -428,19 +458,26 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
     check_enabled(op.disk_template, cluster)?;
     let defaults = guest::defaults(state, node.uuid)?;
     let mut nic_warnings = Vec::new();
-    let nics = new_nics(op, hvparams.kind(), node.uuid, state, facts, &mut nic_warnings)?;
+    let nics = match reserved {
+        Some(reserved) => reserved.nics.clone(),
+        None => new_nics(op, hvparams.kind(), node.uuid, state, facts, &mut nic_warnings)?,
+    };
     disks::check_free_space(op, cluster, node, facts)?;
     let network_port = allocate_display_port(
         state,
         &parameters::effective_hvparams(op, &hvparams, cluster),
         facts,
     )?;
+    let new_uuid = InstanceUuid(guest::derive_uuid(facts, "instance", 0));
+    let uuid = reserved.map_or(new_uuid, |reserved| reserved.uuid);
     let mut instance = Instance {
         nics,
-        network_port,
+        network_port: reserved.and_then(|reserved| reserved.network_port).or(network_port),
+        // Moving the reservation to other nodes has used epochs.
+        run_epoch: reserved.map_or(RunEpoch(0), Instance::last_epoch),
         secondary,
         settings: super::settings::with_changes(Default::default(), op.settings.as_ref())?,
-        ..new_instance(op, defaults, node, hvparams, facts)
+        ..new_instance(op, uuid, defaults, node, hvparams, facts)
     };
     super::settings::check_supported(&instance)?;
     let image = || InstallImage::select(state, facts, &instance, node, &op.osparams_secret);
@@ -449,7 +486,7 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
     crate::steps::exclusive::check(state, instance.nodes(), &instance.disks)?;
     links::assign_links(state, facts, &mut instance)?;
     instance.machine = instance.placed_machine(&cluster.hvparams_of(&instance));
-    let mut spec = guest::spec(state, &instance, RunEpoch(1))?;
+    let mut spec = guest::spec(state, &instance, RunEpoch(instance.run_epoch.0 + 1))?;
     guest::check_parameters(cluster, &instance)?;
     if !op.ignore_ipolicy {
         check_policy(defaults, &instance)?;
@@ -459,7 +496,7 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
         cdrom::boot_once(&mut spec)?;
     }
     crate::steps::profile::require_certificates(op, &mut spec);
-    let may_start = op.start && (!op.no_install || op.boot_cdrom);
+    let may_start = op.start && !op.forthcoming && (!op.no_install || op.boot_cdrom);
     let scripts = content::plan_scripts(op, state, facts, &instance, node)?;
     let helper = scripts.as_ref().and_then(|scripts| scripts.helper.as_ref());
     spec.epoch = helper.map_or(spec.epoch, os::HelperGuest::next_epoch);
@@ -572,12 +609,12 @@ pub(crate) fn check_enabled(template: DiskTemplate, cluster: &Cluster) -> Result
 
 fn new_instance(
     op: &InstanceCreate,
+    uuid: InstanceUuid,
     defaults: Defaults<'_>,
     node: &Node,
     hvparams: HvOverrides,
     facts: &Facts,
 ) -> Instance {
-    let uuid = InstanceUuid(guest::derive_uuid(facts, "instance", 0));
     let disks = disks::new_disks(op, defaults, uuid, facts);
     Instance {
         uuid,
@@ -606,6 +643,7 @@ fn new_instance(
         tags: sorted_tags(&op.tags),
         network_port: None,
         machine: Machine::new(new_generation(facts)),
+        forthcoming: None,
     }
 }
 
@@ -680,6 +718,16 @@ fn add_to_config_step(plan: &Plan, instance: &Instance) -> Step {
             "adding instance {} to cluster config\nadding disks to cluster config",
             instance.name
         ))
+}
+
+fn reserve_step(op: &InstanceCreate, plan: &Plan) -> Step {
+    let instance = forthcoming::reserve(op, plan.instance.clone());
+    let name = format!("add forthcoming instance {}", instance.name);
+    let mut lines =
+        Vec::from_iter(plan.selection_message.iter().chain(&plan.nic_warnings).cloned());
+    lines.push("Instance is forthcoming; not creating the actual instance".to_owned());
+    Step::new(name, StepAction::change(ConfigDelta::InstanceAdd(Box::new(instance))))
+        .with_message(lines.join("\n"))
 }
 
 fn begin_first_run_step(plan: &Plan) -> Step {

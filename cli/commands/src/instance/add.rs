@@ -189,8 +189,14 @@ pub(crate) struct NewInstanceArgs {
     helper_shutdown_timeout: Millis,
     #[command(flatten)]
     settings: super::settings::InstanceSettingsArgs,
-    #[command(flatten)]
-    unsupported: UnsupportedArgs,
+    /// Only reserve the name, the addresses and a place on the nodes
+    #[arg(long, conflicts_with = "commit")]
+    forthcoming: bool,
+    /// Create an instance that was added with --forthcoming
+    ///
+    /// It keeps its nodes, disks and interfaces. You can still give its OS and parameters.
+    #[arg(long)]
+    commit: bool,
     #[command(flatten)]
     checks: NameCheckArgs,
     #[command(flatten)]
@@ -224,34 +230,6 @@ impl NameCheckArgs {
             }
         }
         Ok(())
-    }
-}
-
-/// Options for unsupported features. They are parsed so that the error can explain what to do.
-#[derive(Clone, Debug, clap::Args)]
-struct UnsupportedArgs {
-    /// Refused: comes with forthcoming instances
-    #[arg(long, hide = true)]
-    forthcoming: bool,
-    /// Refused: comes with forthcoming instances
-    #[arg(long, hide = true)]
-    commit: bool,
-}
-
-impl UnsupportedArgs {
-    /// Fails with an explanation if one of the unsupported options was given.
-    fn reject(&self) -> Result<(), CommandError> {
-        let options = [
-            (self.forthcoming, "--forthcoming", "forthcoming instances", "create it when needed"),
-            (self.commit, "--commit", "forthcoming instances", "leave it out"),
-        ];
-        match options.into_iter().find(|(is_given, ..)| *is_given) {
-            Some((_, option, feature, hint)) => {
-                let text = format!("{option} is not available yet: it needs support for {feature}");
-                Err(CommandError::argument(text).hint(hint))
-            }
-            None => Ok(()),
-        }
     }
 }
 
@@ -326,7 +304,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     }
     let uses_stored_image =
         args.os_type.as_deref().and_then(image_name_of).is_some() && !args.no_install;
-    if (args.image.is_some() || uses_stored_image) && args.new.disks.is_empty() {
+    if (args.image.is_some() || uses_stored_image) && args.new.disks.is_empty() && !args.new.commit
+    {
         args.new.os_size.get_or_insert(IMAGE_DISK_SIZE);
     }
     let mut op = args.new.build_opcode(ctx, CreateMode::Create).await?;
@@ -370,7 +349,6 @@ impl NewInstanceArgs {
         ctx: &mut Context<'_>,
         mode: CreateMode,
     ) -> Result<InstanceCreate, CommandError> {
-        self.unsupported.reject()?;
         self.checks.warn_deprecated(ctx)?;
         if let Some(driver) = self.file_driver.as_deref().filter(|driver| *driver != "loop") {
             let text = format!("--file-driver {driver}: only Xen supports this driver");
@@ -392,14 +370,15 @@ impl NewInstanceArgs {
             None => query_default_template(ctx).await?,
         };
         let is_import = mode == CreateMode::Import;
+        let has_devices = is_import || self.commit;
         let pair = self.node.as_ref();
         Ok(InstanceCreate {
-            disks: if is_import && self.os_size.is_none() && self.disks.is_empty() {
+            disks: if has_devices && self.os_size.is_none() && self.disks.is_empty() {
                 Vec::new()
             } else {
                 collect_disks(disk_template, self.os_size, &self.disks)?
             },
-            nics: collect_nics(self.no_nics || (is_import && self.net.is_empty()), &self.net)?,
+            nics: collect_nics(self.no_nics || (has_devices && self.net.is_empty()), &self.net)?,
             no_nics: is_import && self.no_nics,
             wait_for_sync: !self.no_wait_for_sync,
             group_name: self.node_group.clone(),
@@ -425,6 +404,8 @@ impl NewInstanceArgs {
             helper_shutdown_timeout: self.helper_shutdown_timeout.into(),
             tags: self.tags.clone(),
             settings: self.settings.changes(),
+            forthcoming: self.forthcoming,
+            commit: self.commit,
             mode,
             ..InstanceCreate::new(self.instance_name.clone(), disk_template)
         })

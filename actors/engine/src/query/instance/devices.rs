@@ -90,13 +90,13 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         Unit,
         "Total disk space used by instance on each of its nodes; this is not the disk size visible \
          to the instance, but the usage on the node",
-        |_, _, instance| number(instance.disks.iter().map(|disk| disk.size.0).sum::<u64>())
+        |_, _, instance| number(instance.disk_sizes().map(|size| size.0).sum::<u64>())
     ),
     column!("disk.count", "Disks", Number, "Number of disks", |_, _, instance| count(
-        instance.disks.len()
+        instance.disk_sizes().count()
     )),
     column!("disk.sizes", "Disk_sizes", Other, "List of disk sizes", |_, _, instance| {
-        list_disks(instance, |disk| json!(disk.size.0))
+        list(instance.disk_sizes().map(|size| json!(size)))
     }),
     column!("disk.names", "Disk_names", Other, "List of disk names", |_, _, instance| {
         list_disks(instance, |disk| json!(disk.name))
@@ -105,7 +105,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         list_disks(instance, |disk| json!(disk.uuid))
     }),
     column!("disk.spindles", "Disk_spindles", Other, "List of disk spindles", |_, _, instance| {
-        list_disks(instance, |disk| json!(disk.location.spindles()))
+        let existing = instance.disks.iter().map(|disk| json!(disk.location.spindles()));
+        list(existing.chain(instance.planned_disks().map(|disk| json!(disk.spindles))))
     }),
     column!(
         "disk.modes",

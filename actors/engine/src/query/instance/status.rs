@@ -497,7 +497,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Forthcoming",
         Bool,
         "whether the Instance is forthcoming",
-        |_, _, _| { flag(false) }
+        |_, _, instance| flag(instance.forthcoming.is_some())
     ),
     column!(
         "pnode.group",

@@ -278,16 +278,6 @@ fn hidden_parameters_are_read_and_shown_without_their_values() {
 }
 
 #[test]
-fn unsupported_fields_accept_only_their_fixed_value() {
-    let create = minimal_document("OP_INSTANCE_CREATE");
-    assert_eq!(parse(&with_field(&create, "forthcoming", json!(false))), parse(&create));
-    for (field, value) in [("forthcoming", json!(true)), ("commit", json!(true))] {
-        let error = parse_error(&with_field(&create, field, value));
-        assert!(matches!(error, OpJsonError::NotAvailable { .. }), "{error}");
-    }
-}
-
-#[test]
 fn invalid_parameters_get_the_command_line_errors() {
     let create = minimal_document("OP_INSTANCE_CREATE");
     let error =

@@ -25,7 +25,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     }
     let image = requested_image(op);
     let os = op.os_type.as_deref().unwrap_or_default();
-    if os.is_empty() && image.is_none() && !op.no_install && !disks::is_adoption(op) {
+    if os.is_empty() && image.is_none() && should_install(op) && !op.forthcoming {
         let typo =
             op.osparams.keys().next().map(|name| format!(" (not {name})")).unwrap_or_default();
         return refuse(format!(

@@ -67,6 +67,8 @@ pub(super) fn describe<'a>(
             .iter()
             .filter(|disk| !disk.is_firmware())
             .map(|disk| (disk.size, disk.location.spindles()));
+        let planned = instance.planned_disks().filter(|disk| !disk.is_firmware());
+        let sizes = sizes.chain(planned.map(|disk| (disk.size, disk.spindles)));
         let status = match instance.admin_state {
             AdminState::Up => described::InstanceStatus::Running,
             _ => described::InstanceStatus::AdminDown,
@@ -78,6 +80,7 @@ pub(super) fn describe<'a>(
                 .iter()
                 .filter_map(|nic| Some(nic.network?.to_string()))
                 .collect(),
+            is_forthcoming: instance.forthcoming.is_some(),
             primary: position(instance.primary)?,
             secondary: instance.secondary.and_then(position),
             ..describe_new_instance(cluster, name, beparams, sizes, *disk_template, tags)

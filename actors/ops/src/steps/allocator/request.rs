@@ -134,7 +134,9 @@ fn instance_json(request: &AllocationRequest<'_>, instance: &Instance) -> Value 
         nic_json(Some(&interface.mac), ip, interface.network, &defaults.nic_parameters(interface))
     });
     let disks = instance.disks.iter().map(|disk| (disk.size, disk.mode, disk.location.spindles()));
-    json!({
+    let disks =
+        disks.chain(instance.planned_disks().map(|disk| (disk.size, disk.mode, disk.spindles)));
+    let mut described = json!({
         "tags": instance.tags,
         "admin_state": instance.admin_state.as_str(),
         "vcpus": beparams.vcpus,
@@ -148,7 +150,11 @@ fn instance_json(request: &AllocationRequest<'_>, instance: &Instance) -> Value 
         "disk_template": instance.disk_template.ganeti_name(),
         "disks_active": is_up(instance),
         "hypervisor": instance.hypervisor().as_str(),
-    })
+    });
+    if instance.forthcoming.is_some() {
+        described["forthcoming"] = json!(true);
+    }
+    described
 }
 
 fn disks_json(
