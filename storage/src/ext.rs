@@ -309,6 +309,12 @@ impl Scripts<'_> {
             return Ok(Some(AttachOutput { path: None, uri, info: found }));
         }
         let found = find_device(&*self.storage.blocking, path.clone()).await?;
+        // Some providers print where the device would be, whether or not the volume exists.
+        let device = path.clone();
+        if found.is_none() && !self.storage.run_blocking(move || device.exists()).await? {
+            tracing::info!(disk = %self.disk.uuid, ?path, "the provider's device does not exist");
+            return Ok(None);
+        }
         let reason = format!("provider {} names no block device, but {path:?}", self.provider);
         let found = found.ok_or(StorageError::NotSetUp { reason })?;
         Ok(Some(AttachOutput { path: Some(path), uri, info: found }))
