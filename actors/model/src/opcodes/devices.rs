@@ -86,6 +86,9 @@ pub struct DiskValues {
     /// The detached disk to attach.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uuid: Option<DiskUuid>,
+    /// For template `ext`: parameters of the provider. `default` removes one from an existing disk.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ext_params: BTreeMap<String, String>,
 }
 
 /// The IP address of an interface.

@@ -24,7 +24,7 @@ pub enum DiskOptionError {
     NoUserspaceAccess(DiskTemplate),
     #[error("access {0:?} is not kernelspace or userspace")]
     UnknownAccess(String),
-    #[error("{0} is only for template ext")]
+    #[error("{0} is not an option of a disk; only template ext has further parameters")]
     NoProvider(String),
     #[error(transparent)]
     Provider(#[from] ExtParamsError),

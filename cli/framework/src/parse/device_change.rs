@@ -75,8 +75,8 @@ fn parse_disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
                 values.uuid = Some(DiskUuid(uuid));
             }
             _ => {
-                let known = "size, mode, name, vg, metavg, spindles, dev_type, uuid";
-                return Err(ParseError::unknown_key("disk".into(), &key, known));
+                // Only the master knows whether the disk has a provider.
+                values.ext_params.insert(key, value);
             }
         }
     }

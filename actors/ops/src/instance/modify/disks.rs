@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::disks::{DiskKind, NewDisk, PROVIDER};
+use gantry_model::config::disks::{DiskKind, DiskLocation, NewDisk, PROVIDER, check_ext_params};
 use gantry_model::config::{
     AdminState, Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
 };
@@ -15,7 +15,7 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{
-    DeviceAction, DeviceChange, DiskRequest, DiskValues, InstanceSetParams,
+    DeviceAction, DeviceChange, DiskRequest, DiskValues, InstanceSetParams, PARAMETER_DEFAULT,
 };
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
@@ -34,13 +34,17 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
         return Err(wrong_input("disks: attach them in one command, and remove them in another"));
     }
     for DeviceChange { action, values, .. } in &op.disks {
-        let DiskValues { size, mode, name, vg, metavg, spindles, dev_type, uuid } = values;
+        let DiskValues { size, mode, name, vg, metavg, spindles, dev_type, uuid, ext_params } =
+            values;
         let is_for_lvm = vg.is_some() || metavg.is_some() || spindles.is_some();
         let is_for_new = size.is_some() || is_for_lvm || dev_type.is_some();
         let problem = match action {
             DeviceAction::Add if size.is_none() => "a new disk needs a size".to_owned(),
             DeviceAction::Attach
-                if is_for_new || mode.is_some() || name.is_some() == uuid.is_some() =>
+                if is_for_new
+                    || mode.is_some()
+                    || !ext_params.is_empty()
+                    || name.is_some() == uuid.is_some() =>
             {
                 "attach takes either name= or uuid=, and nothing else".to_owned()
             }
@@ -83,8 +87,13 @@ fn pool<'a>(values: &'a DiskValues, template: DiskTemplate, cluster: &'a Cluster
 }
 
 /// The provider of new `ext` disks: the requested one, or else the first disk's provider.
-fn new_provider<'a>(op: &'a InstanceSetParams, instance: &'a Instance) -> Option<&'a str> {
-    let requested = op.ext_params.get(PROVIDER).map(String::as_str);
+fn new_provider<'a>(
+    op: &'a InstanceSetParams,
+    values: &'a DiskValues,
+    instance: &'a Instance,
+) -> Option<&'a str> {
+    let requested =
+        values.ext_params.get(PROVIDER).or(op.ext_params.get(PROVIDER)).map(String::as_str);
     requested.or_else(|| instance.disks.first()?.location.provider())
 }
 
@@ -98,9 +107,10 @@ fn required_space<'a>(
     let mut needed = BTreeMap::new();
     let template = new_template(op, instance, cluster);
     let takes_space = template.rules().kind != DiskKind::Fake;
-    let provider = new_provider(op, instance).filter(|_| template == DiskTemplate::Ext);
     for change in op.disks.iter().filter(|change| takes_space && change.action == DeviceAction::Add)
     {
+        let provider =
+            new_provider(op, &change.values, instance).filter(|_| template == DiskTemplate::Ext);
         let pool = provider.unwrap_or_else(|| pool(&change.values, template, cluster));
         let sum = needed.entry(pool).or_insert(MiB(0));
         sum.0 = sum.0.saturating_add(change.values.size.unwrap_or_default().0);
@@ -113,12 +123,15 @@ pub(super) fn queries(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let has_parameters = op.disks.iter().any(|change| !change.values.ext_params.is_empty());
+    let mut queries =
+        Vec::from_iter(has_parameters.then_some((instance.primary, FactQuery::Providers)));
     if op.disks.iter().all(|change| change.action == DeviceAction::Modify) {
-        return Ok(Vec::new());
+        return Ok(queries);
     }
     guest::primary(state, instance)?;
     guest::secondary(state, instance)?;
-    let mut queries: Vec<_> = guest::other_node_queries(state, instance).collect();
+    queries.extend(guest::other_node_queries(state, instance));
     for (_, _, query) in required_space(op, instance, guest::cluster(state)?) {
         queries.extend(instance.nodes().map(|node| (node, query.clone().into())));
     }
@@ -148,6 +161,7 @@ pub(super) fn plan_changes(
             DeviceAction::Attach => ("attach", attach(values, list_index, state, plan)?),
             DeviceAction::Modify => {
                 modify(values, list_index, plan);
+                change_provider_parameters(values, list_index, facts, plan)?;
                 continue;
             }
             DeviceAction::Remove | DeviceAction::Detach => {
@@ -177,6 +191,33 @@ fn modify(values: &DiskValues, list_index: usize, plan: &mut Plan) {
         plan.report_change(format!("disk.name/{list_index}"), format_or_none(name.as_ref()));
         plan.new.disks[list_index].name = name;
     }
+}
+
+fn change_provider_parameters(
+    values: &DiskValues,
+    list_index: usize,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    for (key, value) in &values.ext_params {
+        let location = &mut plan.new.disks[list_index].location;
+        let DiskLocation::Ext { provider, parameters, .. } = location else {
+            return Err(wrong_input(format!("disks: only mode and name can change, not {key}")));
+        };
+        let reports = require_answer(facts, &plan.node, &TypedQuery::providers())?;
+        let report = reports.iter().find(|report| report.name == *provider);
+        let mut known = report.into_iter().flat_map(|report| &report.parameters);
+        if !known.any(|(name, _)| name.eq_ignore_ascii_case(key)) {
+            return Err(wrong_input(format!("disks: provider {provider} has no parameter {key}")));
+        }
+        parameters.retain(|name, _| !name.eq_ignore_ascii_case(key));
+        if value != PARAMETER_DEFAULT {
+            parameters.insert(key.clone(), value.clone());
+        }
+        check_ext_params(&location.provider_options()).map_err(wrong_input)?;
+        plan.report_change(format!("disk.params:{key}/{list_index}"), value);
+    }
+    Ok(())
 }
 
 fn remove_or_detach(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), Fault> {
@@ -294,10 +335,12 @@ fn new_disk(
     request.spindles = values.spindles;
     // The provider and its parameters default to those of the first disk.
     if op.ext_params.is_empty()
+        && !values.ext_params.contains_key(PROVIDER)
         && let Some(first) = instance.disks.first()
     {
         request.ext_params = first.location.provider_options();
     }
+    request.ext_params.extend(values.ext_params.clone());
     check_disk(template, list_index, &request)?;
     let index = u32::try_from(list_index).unwrap_or(u32::MAX);
     let pool = pool(values, template, defaults.cluster);

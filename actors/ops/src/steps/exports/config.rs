@@ -5,7 +5,7 @@
 //! only Gantry has.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::disks::DiskKind;
+use gantry_model::config::disks::{DiskKind, PROVIDER};
 use gantry_model::config::exports::section::{
     BACKEND, EXPORT, HYPERVISOR, HYPERVISOR_DEFAULTS, INSTANCE, OS, SETTINGS,
 };
@@ -29,6 +29,7 @@ use gantry_model::params::{
 use gantry_model::units::{MiB, Timestamp};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 use super::machine::{add_machine, is_ganeti_kvm_guest};
 use crate::steps::{firmware, guest};
@@ -155,6 +156,9 @@ fn add_devices(
             ("mode", disk.mode.as_str().to_owned()),
         ] {
             config.set(INSTANCE, format!("disk{index}_{key}"), value);
+        }
+        for (key, value) in disk.location.provider_options() {
+            config.set(INSTANCE, format!("disk{index}_ext_{key}"), value);
         }
     }
     Ok(())
@@ -438,6 +442,8 @@ struct ExportedDisk {
     file: String,
     /// The length of the file when it was written. Ganeti does not record it.
     bytes: Option<u64>,
+    /// The provider and its parameters, if the disk had one.
+    ext_params: BTreeMap<String, String>,
 }
 
 fn read_number(config: &ExportConfig, key: &str) -> Result<Option<u64>, Fault> {
@@ -454,11 +460,15 @@ fn read_exported_disks(config: &ExportConfig) -> Result<Vec<ExportedDisk>, Fault
         let size = MiB(required(&key("size"))?);
         let name = read_value(config, &key("name"))?;
         let mode = read_value::<DiskMode>(config, &key("mode"))?.unwrap_or_default();
+        let ext_params = config.section(INSTANCE).filter_map(|(name, value)| {
+            Some((name.strip_prefix(&key("ext_"))?.to_owned(), value.clone()))
+        });
         Ok(ExportedDisk {
             disk: DiskRequest { size, mode, name, ..DiskRequest::default() },
             file: read_value(config, &key("dump"))?
                 .ok_or_else(|| invalid_value(&key("dump"), ""))?,
             bytes: read_number(config, &key("dump_bytes"))?,
+            ext_params: ext_params.collect(),
         })
     };
     match required("disk_count")? {
@@ -513,6 +523,15 @@ fn fill_disks(
             return Err(wrong_input("the export has no disks; import it with -t diskless"));
         }
         op.disks = exported.iter().map(|old| old.disk.clone()).collect();
+        if op.disk_template == DiskTemplate::Ext {
+            for (index, (disk, old)) in op.disks.iter_mut().zip(&exported).enumerate() {
+                disk.ext_params.clone_from(&old.ext_params);
+                // The provider's scripts run as root, and may take any volume from a parameter.
+                if !export.is_signed && disk.ext_params.keys().any(|key| key != PROVIDER) {
+                    return Err(super::untrusted::provider_parameters_fault(index, disk));
+                }
+            }
+        }
     }
     for disk in exported.iter().map(|old| &old.disk).filter(|disk| disk.is_firmware()) {
         let is_missing = |_: &&DiskRequest| op.disks.iter().all(|other| other.name != disk.name);

@@ -9,7 +9,7 @@ use gantry_model::config::exports::{ExportConfig, FoundExport};
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::{Cluster, NicMode, OrDefault};
 use gantry_model::errors::Fault;
-use gantry_model::opcodes::{InstanceCreate, IpChoice, NicRequest};
+use gantry_model::opcodes::{DiskRequest, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{
     CDROM_PARAMS, CLUSTER_ONLY_PARAMS, DiskType, EMPTY_DRIVE, HvOverrides, HypervisorKind,
 };
@@ -139,6 +139,20 @@ pub(super) fn check_routes(
         }
     }
     Ok(())
+}
+
+/// Asks the operator to confirm the parameters that a disk had for its provider.
+pub(super) fn provider_parameters_fault(index: usize, disk: &DiskRequest) -> Fault {
+    let pairs: String = disk
+        .ext_params
+        .iter()
+        .map(|(key, value)| format!(",{}={}", shell_quote(key), shell_quote(value)))
+        .collect();
+    wrong_input(format!(
+        "only a signed backup may bring the parameters of a provider. Check them, and give all \
+         disks again, such as --disk {index}:size={}{pairs}",
+        disk.size.0
+    ))
 }
 
 /// Removes untrusted values. Returns those that the operator must confirm, as `name=value`.
