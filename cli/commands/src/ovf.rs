@@ -18,9 +18,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<()
     let task = tokio::task::spawn_blocking(move || {
         gantry_ovf::run(&command, &exports, &mut |event| drop(sender.blocking_send(event)))
     });
+    let mut changes = Vec::new();
     while let Some(event) = events.recv().await {
         match event {
             Event::Progress(line) => ctx.warn(&line)?,
+            Event::Change(line) => {
+                ctx.warn(&format!("Not kept: {line}"))?;
+                changes.push(line);
+            }
             Event::Warning(line) => ctx.warn(&format!("Warning: {line}"))?,
         }
     }
@@ -33,6 +38,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<()
             _ => CommandError::new(CommandErrorKind::Failed, Failure::Message(text)),
         }
     })?;
-    ctx.set_document(json!({ "path": path.display().to_string() }));
+    ctx.set_document(json!({ "path": path.display().to_string(), "not_kept": changes }));
     ctx.print_line(&path.display().to_string())
 }

@@ -62,6 +62,9 @@ pub(crate) fn run(
     durable::write(&path, text.as_bytes()).map_err(OvfError::io("write", &path))?;
     let export = staging.publish(&[machine.name])?;
 
+    for change in machine.changes {
+        report(Event::Change(change));
+    }
     let mut warn = |text: String| report(Event::Warning(text));
     if had_disks && machine.disks.iter().all(|disk| disk.image.is_none()) {
         warn("The export contains no disk image of the package".to_owned());

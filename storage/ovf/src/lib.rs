@@ -14,6 +14,7 @@ mod args;
 mod config;
 mod descriptor;
 mod disks;
+mod element;
 mod error;
 mod export;
 mod files;
@@ -36,6 +37,8 @@ pub enum Event {
     Progress(String),
     /// The result may not be what the user expects.
     Warning(String),
+    /// The imported guest will find this part of its machine changed.
+    Change(String),
 }
 
 type EventCallback<'a> = &'a mut dyn FnMut(Event);

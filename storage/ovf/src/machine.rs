@@ -25,6 +25,9 @@ pub(crate) const NIC_FIELDS: [(&str, &str); 10] = [
     ("firewall", "Firewall"),
 ];
 
+/// An IDE controller has two buses with two drives each.
+pub(crate) const IDE_DISKS_MAX: usize = 4;
+
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     /// Not necessarily a valid instance name.
@@ -48,6 +51,8 @@ pub(crate) struct Machine {
     /// Each has the keys of [`NIC_FIELDS`]. The cluster chooses the values of missing keys.
     pub(crate) nics: Vec<Section>,
     pub(crate) disks: Vec<Disk>,
+    /// What the guest will find changed, as sentences for the operator.
+    pub(crate) changes: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +147,12 @@ fn is_parameter_name(name: &str) -> bool {
 }
 
 impl Machine {
+    /// Sets a parameter that makes this a kvm guest.
+    pub(crate) fn set_kvm(&mut self, name: &str, value: &str) {
+        self.hypervisor = Some(HypervisorKind::Kvm.to_string());
+        self.hv_params.insert(name.to_owned(), value.to_owned());
+    }
+
     /// Changes the name. The first name is recorded, so that the cluster can tell a copy.
     pub(crate) fn rename(&mut self, name: String) {
         let old_name = std::mem::replace(&mut self.name, name);

@@ -1,26 +1,20 @@
 //! Reads a machine from OVF 1 or 2.
-//!
-//! Names are compared without their namespaces, which differ between versions and vendors.
 
-use gantry_model::config::exports::Section;
 use gantry_model::units::MiB;
-use roxmltree::{Document, Node, ParsingOptions};
 
-use super::{ETHERNET, MEMORY, PROCESSOR};
+use super::hardware::{Hardware, disk_id};
+use super::{MEMORY, PROCESSOR};
+use crate::element::{self, Element, XmlError};
 use crate::machine::{Disk, Image, Machine, NIC_FIELDS, explicit_value};
 
 /// The maximum size of a descriptor. One with licenses in many languages has about 1 MiB.
 pub(crate) const BYTES_MAX: usize = 4 << 20;
 
-/// The maximum number of XML nodes. It limits the time and memory that a hostile descriptor takes.
-const NODES_MAX: u32 = 50_000;
-
 /// The reason why a descriptor is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DescriptorError {
-    /// The parser's message is escaped, because it repeats parts of the file.
-    #[error("its XML is refused: {}", .problem.to_string().escape_debug())]
-    Xml { problem: roxmltree::Error },
+    #[error(transparent)]
+    Xml(#[from] XmlError),
     #[error("it has a VirtualSystemCollection; export each machine separately")]
     SeveralMachines,
     #[error("it must have an Envelope with a VirtualSystem (OVF 1 or 2)")]
@@ -56,81 +50,30 @@ pub(crate) struct InvalidSize {
     units: String,
 }
 
-/// An element that may be missing, in which case it has no children, attributes or text.
-#[derive(Clone, Copy)]
-struct Element<'a>(Option<Node<'a, 'a>>);
-
-impl<'a> Element<'a> {
-    fn children(self) -> impl Iterator<Item = Self> {
-        let nodes = self.0.into_iter().flat_map(|node| node.children());
-        nodes.filter(Node::is_element).map(|node| Self(Some(node)))
-    }
-
-    fn name(self) -> &'a str {
-        self.0.map_or("", |node| node.tag_name().name())
-    }
-
-    fn children_named(self, name: &'static str) -> impl Iterator<Item = Self> {
-        self.children().filter(move |child| child.name() == name)
-    }
-
-    fn child(self, name: &'static str) -> Self {
-        self.children_named(name).next().unwrap_or(Self(None))
-    }
-
-    fn attribute(self, name: &str) -> Option<&'a str> {
-        self.0?
-            .attributes()
-            .find(|attribute| attribute.name() == name)
-            .map(|attribute| attribute.value())
-    }
-
-    /// The child `name` whose attribute `key` has this value.
-    fn find(self, name: &'static str, key: &str, value: Option<&str>) -> Self {
-        let matching = self
-            .children_named(name)
-            .find(|child| value.is_some() && child.attribute(key) == value);
-        matching.unwrap_or(Self(None))
-    }
-
-    fn raw_text(self) -> &'a str {
-        self.0.and_then(|node| node.text()).unwrap_or_default()
-    }
-
-    /// The trimmed text of a child.
-    fn text(self, name: &'static str) -> &'a str {
-        self.child(name).raw_text().trim()
-    }
-
-    fn parameters(self) -> Section {
-        self.children()
-            .map(|child| (child.name().to_owned(), child.raw_text().to_owned()))
-            .collect()
-    }
-}
-
 pub(crate) fn read(text: &str) -> Result<Machine, DescriptorError> {
-    let options = ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() };
-    let document = Document::parse_with_options(text, options)
-        .map_err(|problem| DescriptorError::Xml { problem })?;
-    let envelope = Element(Some(document.root_element()));
-    if envelope.child("VirtualSystemCollection").0.is_some() {
+    let document = element::parse(text)?;
+    let envelope = Element::root(&document);
+    if envelope.child("VirtualSystemCollection").exists() {
         return Err(DescriptorError::SeveralMachines);
     }
     let system = envelope.child("VirtualSystem");
-    if envelope.name() != "Envelope" || system.0.is_none() {
+    if envelope.name() != "Envelope" || !system.exists() {
         return Err(DescriptorError::NoMachine);
     }
     let section = envelope.child("GanetiSection");
     let mut machine = read_ganeti_section(section)?;
     let name = Some(system.text("Name")).filter(|name| !name.is_empty());
     machine.name = name.or(system.attribute("id")).unwrap_or_default().to_owned();
-    read_hardware(envelope, &mut machine)?;
-    if machine.hypervisor.is_none() && has_uefi(system) {
-        machine.hypervisor = Some("kvm".to_owned());
-        machine.hv_params.insert("firmware".to_owned(), "uefi".to_owned());
+    let hardware = Hardware::new(envelope);
+    read_sizes(&hardware, &mut machine)?;
+    if machine.nics.is_empty() {
+        machine.nics = hardware.nics();
     }
-    for element in envelope.child("DiskSection").children_named("Disk") {
+    if machine.hypervisor.is_none() {
+        hardware.choose_devices(&mut machine);
+    }
+
+    for element in select_disks(envelope.child("DiskSection"), &hardware, &mut machine.changes) {
         let id = element.attribute("diskId");
         let disk = read_disk(element, envelope.child("References"));
         let disk = disk.map_err(|problem| DescriptorError::Disk {
@@ -163,7 +106,7 @@ fn read_ganeti_section(section: Element<'_>) -> Result<Machine, DescriptorError>
     let tags =
         section.text("Tags").split(|character: char| character == ',' || character.is_whitespace());
     Ok(Machine {
-        os: os.text(if os.child("Label").0.is_some() { "Label" } else { "Name" }).to_owned(),
+        os: os.text(if os.child("Label").exists() { "Label" } else { "Name" }).to_owned(),
         os_params: os.child("Parameters").parameters(),
         hypervisor: explicit_value(hypervisor.text("Name")),
         hv_params: hypervisor.child("Parameters").parameters(),
@@ -178,22 +121,38 @@ fn read_ganeti_section(section: Element<'_>) -> Result<Machine, DescriptorError>
     })
 }
 
-/// Adds the processors, the memory and, unless Ganeti's section has them, the interfaces.
-fn read_hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), DescriptorError> {
-    // An appliance may come in several sizes.
-    let sizes = envelope.child("DeploymentOptionSection");
-    let default = sizes.find("Configuration", "default", Some("true")).attribute("id");
-    let default = default.or(sizes.child("Configuration").attribute("id"));
-    let applies = |item: &Element<'_>| {
-        let has_default = |ids: &str| ids.split_whitespace().any(|id| Some(id) == default);
-        item.attribute("configuration").is_none_or(has_default)
-            && item.attribute("bound").is_none_or(|bound| bound == "normal")
-    };
-    let lacks_nics = machine.nics.is_empty();
+/// Returns the disks that are in the drives, in the order in which the guest sees them.
+fn select_disks<'a>(
+    section: Element<'a>,
+    hardware: &Hardware<'a>,
+    changes: &mut Vec<String>,
+) -> Vec<Element<'a>> {
+    let mut unused: Vec<_> = section.children_named("Disk").collect();
+    let mut disks = Vec::new();
+    for drive in hardware.drives() {
+        let id = disk_id(drive);
+        match unused.iter().position(|disk| disk.attribute("diskId") == Some(id)) {
+            Some(index) => disks.push(unused.remove(index)),
+            None => changes.push(format!("The drive for {id:?} has no disk of its own")),
+        }
+    }
+    if disks.is_empty() {
+        return unused;
+    }
+    for disk in unused.iter().filter(|disk| disk.attribute("fileRef").is_some()) {
+        let id = disk.attribute("diskId").unwrap_or_default();
+        changes.push(format!("Disk {id:?} is left out, because it is in no drive"));
+    }
+    // oVirt marks the disk that boots.
+    disks.sort_by_key(|disk| disk.attribute("boot") != Some("true"));
+    disks
+}
+
+/// Adds the processors and the memory.
+fn read_sizes(hardware: &Hardware<'_>, machine: &mut Machine) -> Result<(), DescriptorError> {
     let backend = &mut machine.backend;
     let minmem = backend.get("minmem").and_then(|value| value.parse::<u64>().ok());
-    let items = envelope.child("VirtualSystem").child("VirtualHardwareSection").children();
-    for item in items.filter(applies) {
+    for item in &hardware.items {
         let quantity = item.text("VirtualQuantity");
         match item.text("ResourceType") {
             PROCESSOR => {
@@ -206,34 +165,14 @@ fn read_hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), Des
                 backend.insert("maxmem".to_owned(), mib.to_string());
                 backend.insert("minmem".to_owned(), minmem.unwrap_or(mib).min(mib).to_string());
             }
-            ETHERNET if lacks_nics => machine.nics.push(read_nic(item)),
             _ => {}
         }
     }
     Ok(())
 }
 
-fn read_nic(item: Element<'_>) -> Section {
-    let network = item.text("Connection").to_ascii_lowercase();
-    let mode = ["bridged", "routed"].into_iter().find(|mode| network.contains(mode));
-    // Vendors separate the bytes with colons, hyphens or nothing.
-    let digits = item.text("Address").replace([':', '-'], "").to_ascii_lowercase();
-    let pairs: Vec<_> = digits.as_bytes().chunks(2).map(String::from_utf8_lossy).collect();
-    let mac = explicit_value(&digits).map(|_| pairs.join(":"));
-    let fields = [("mode", mode.map(str::to_owned)), ("mac", mac)];
-    fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
-}
-
-/// Whether the machine uses UEFI, according to VMware's or VirtualBox's extension.
-fn has_uefi(system: Element<'_>) -> bool {
-    let vmware = system.child("VirtualHardwareSection").find("Config", "key", Some("firmware"));
-    let virtualbox = system.child("Machine").child("Hardware").child("Firmware");
-    vmware.attribute("value") == Some("efi")
-        || virtualbox.attribute("type").is_some_and(|value| value.starts_with("EFI"))
-}
-
 fn read_disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementError> {
-    if disk.attribute("parentRef").is_some() {
+    if disk.attribute("parentRef").is_some_and(|parent| !parent.is_empty()) {
         return Err(DiskElementError::HasParent);
     }
     let units = disk.attribute("capacityAllocationUnits").unwrap_or("byte");
@@ -264,7 +203,7 @@ fn read_disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskEle
 }
 
 /// Converts an amount in units such as `byte * 2^20` or `MegaBytes` to bytes.
-fn parse_size(amount: &str, units: &str) -> Result<u64, InvalidSize> {
+pub(crate) fn parse_size(amount: &str, units: &str) -> Result<u64, InvalidSize> {
     let power = |text: &str| {
         let (base, exponent) = text.strip_prefix("byte*")?.split_once('^')?;
         base.parse::<u64>().ok()?.checked_pow(exponent.parse().ok()?)

@@ -16,6 +16,7 @@ struct CommandLine {
 pub(crate) struct Fixture {
     root: tempfile::TempDir,
     pub(crate) warnings: Vec<String>,
+    pub(crate) changes: Vec<String>,
 }
 
 /// Two MiB, mostly zeros, with a boot signature.
@@ -68,7 +69,8 @@ pub(crate) fn list_names(dir: &Path) -> Vec<String> {
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        let fixture = Self { root: tempfile::tempdir().unwrap(), warnings: Vec::new() };
+        let fixture =
+            Self { root: tempfile::tempdir().unwrap(), warnings: Vec::new(), changes: Vec::new() };
         fs::create_dir(fixture.path("in")).unwrap();
         fixture
     }
@@ -110,10 +112,10 @@ impl Fixture {
         let expand = |arg: &str| arg.strip_prefix('@').map_or(arg.into(), |name| self.path(name));
         let args = ["ovf"].into_iter().chain(line.split_whitespace()).map(expand);
         let command = CommandLine::try_parse_from(args).unwrap().command;
-        gantry_ovf::run(&command, &self.path("exports"), &mut |event| {
-            if let Event::Warning(text) = event {
-                self.warnings.push(text);
-            }
+        gantry_ovf::run(&command, &self.path("exports"), &mut |event| match event {
+            Event::Warning(text) => self.warnings.push(text),
+            Event::Change(text) => self.changes.push(text),
+            Event::Progress(_) => {}
         })
     }
 

@@ -3,5 +3,6 @@
 
 mod export;
 mod fixture;
+mod hardware;
 mod hostile;
 mod import;
