@@ -7,13 +7,14 @@ use gantry_model::names::InstanceName;
 /// The two directions of the converter.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum OvfCommand {
-    /// Convert an OVF or OVA package to an export
+    /// Convert an OVF or OVA package, or a libvirt domain, to an export
     ///
-    /// Reads packages of VMware, VirtualBox, Ganeti and Gantry. Options override the package.
+    /// Reads packages of VMware, VirtualBox, oVirt, Ganeti and Gantry, and the output of `virsh
+    /// dumpxml`. It lists what the guest will find changed. Options override the package.
     /// Afterwards, `gnt-backup import` creates the instance from the export.
     ///
     /// Example: gantry ovf import --name web1.example appliance.ova
-    Import(ImportArgs),
+    Import(Box<ImportArgs>),
     /// Convert an export to an OVF or OVA package
     ///
     /// The export must contain whole disks; create it with `gnt-backup export --raw`. Private OS
@@ -26,9 +27,15 @@ pub enum OvfCommand {
 /// The arguments of [`OvfCommand::Import`].
 #[derive(Clone, Debug, clap::Args)]
 pub struct ImportArgs {
-    /// The .ovf or .ova file
+    /// The .ovf, .ova or .xml file
     #[arg(value_name = "FILE")]
     pub(crate) package: PathBuf,
+    /// Read the files of a libvirt domain at their paths below DIR, such as /
+    ///
+    /// By default they must be beside the XML. With this option the domain can name any file, so
+    /// use it only if you trust the XML.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) host_root: Option<PathBuf>,
     /// Name of the instance [default: the name in the package]
     #[arg(short, long)]
     pub(crate) name: Option<InstanceName>,

@@ -143,5 +143,11 @@ fn read_disk(config: &ExportConfig, index: u64) -> Result<Disk, ConfigError> {
         ..Image::default()
     };
     let capacity_bytes = MiB(size).bytes();
-    Ok(Disk { name: text("name"), mode: text("mode"), capacity_bytes, image: Some(image) })
+    Ok(Disk {
+        name: text("name"),
+        mode: text("mode"),
+        capacity_bytes,
+        image: Some(image),
+        content: Vec::new(),
+    })
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use gantry_host::{BulkWriter, ImagePaths, tail};
@@ -33,6 +34,7 @@ enum ImageError {
 pub(crate) fn convert_to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfError> {
     let dump = files::create(path)?;
     let failed = OvfError::io("write", path);
+    dump.write_all_at(&disk.content, 0).map_err(&failed)?;
     if let Some(image) = &disk.image {
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
         // Only the length reveals that a raw image is truncated. Capacities are rounded up to MiB.
@@ -52,7 +54,7 @@ pub(crate) fn convert_to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u6
 
 /// Opens an image. A compressed one is first unpacked into an unnamed file in `scratch`.
 fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfError> {
-    let file = files::open_in(dir, &image.file)?;
+    let file = image.open(dir)?;
     let found = files::length(&file, &image.file)?;
     if let Some(listed) = image.file_bytes.filter(|listed| found < *listed) {
         let problem = ImageError::Truncated { found, listed };
@@ -100,9 +102,14 @@ pub(crate) fn has_unknown_content(path: &Path) -> bool {
     ImageFile::open(path, &ImagePaths::allow_all()).is_err_and(|error| is_unknown(&error))
 }
 
-fn copy(from: &File, to: &File, path: &Path) -> Result<(), OvfError> {
-    let copied =
-        from.metadata().and_then(|metadata| BulkWriter::sparse(to).copy(from, metadata.len()));
+fn copy(mut from: &File, to: &File, path: &Path) -> Result<(), OvfError> {
+    let copied = from.metadata().and_then(|metadata| {
+        if metadata.is_file() {
+            BulkWriter::sparse(to).copy(from, metadata.len())
+        } else {
+            files::write_sparse(&mut from, to).map(drop)
+        }
+    });
     copied.map_err(OvfError::io("write", path))
 }
 

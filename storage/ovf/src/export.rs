@@ -137,5 +137,6 @@ fn write_image(args: &ExportArgs, dump: File, dir: &Path, name: &str) -> Result<
         file_bytes: Some(files::length(&files::open_in(dir, name)?, name)?),
         format: args.format.uri().to_owned(),
         is_gzip: args.compress,
+        host_path: None,
     })
 }

@@ -2,13 +2,16 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt};
 use std::path::Path;
 
 use gantry_host::BulkWriter;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
 use rustix::fs::{Mode, OFlags};
 
 use crate::error::OvfError;
+use crate::machine::Image;
 
 /// The copy buffer's size. A lower value takes more system calls; a higher one finds fewer holes.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
@@ -24,6 +27,8 @@ enum FileError {
     TooLarge { bytes_max: usize },
     #[error("it must be text in UTF-8")]
     NotUtf8,
+    #[error("another program has it open; shut the guest down first")]
+    InUse,
 }
 
 /// Whether an untrusted name stays within its directory and is not a URL.
@@ -46,6 +51,35 @@ pub(crate) fn open_in(dir: &Path, name: &str) -> Result<File, OvfError> {
         opened => File::from(opened.map_err(|errno| failed(errno.into()))?),
     };
     if file.metadata().map_err(failed)?.is_file() { Ok(file) } else { Err(irregular()) }
+}
+
+impl Image {
+    /// Opens the image of a package in `dir`, unless a guest may still be writing to it.
+    pub(crate) fn open(&self, dir: &Path) -> Result<File, OvfError> {
+        let file = match &self.host_path {
+            Some(path) => open_file_or_device(path)?,
+            None => open_in(dir, &self.file)?,
+        };
+        if is_locked(&file) {
+            return Err(OvfError::invalid(&self.file, FileError::InUse));
+        }
+        Ok(file)
+    }
+}
+
+fn open_file_or_device(path: &Path) -> Result<File, OvfError> {
+    let kind = path.metadata().map_err(OvfError::io("open", path))?.file_type();
+    if !kind.is_file() && !kind.is_block_device() {
+        return Err(OvfError::invalid(path, FileError::NotRegular));
+    }
+    File::open(path).map_err(OvfError::io("open", path))
+}
+
+/// QEMU locks some bytes of each image that it uses.
+fn is_locked(file: &File) -> bool {
+    let mut lock =
+        libc::flock { l_type: libc::F_WRLCK as _, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+    fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock)).is_ok() && i32::from(lock.l_type) != libc::F_UNLCK
 }
 
 pub(crate) fn length(file: &File, name: &str) -> Result<u64, OvfError> {

@@ -1,5 +1,6 @@
 //! Converts an OVF or OVA package to an export.
 
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use gantry_model::params::HypervisorKind;
 
 use crate::args::ImportArgs;
 use crate::error::OvfError;
+use crate::libvirt::{self, DomainFiles};
 use crate::machine::{Machine, MachineError};
 use crate::staging::Staging;
 use crate::{Event, EventCallback, archive, config, descriptor, disks, files, manifest, options};
@@ -18,12 +20,16 @@ use crate::{Event, EventCallback, archive, config, descriptor, disks, files, man
 /// Why a package cannot become an export.
 #[derive(Debug, thiserror::Error)]
 enum ImportError {
-    #[error("the name of a package must end in .ovf or .ova")]
+    #[error("the name of a package must end in .ovf or .ova, and that of a libvirt domain in .xml")]
     UnknownExtension,
     #[error("{line:?} must not contain control characters")]
     ControlCharacters { line: String },
     #[error("its parameters must not exceed {CONFIG_BYTES_MAX} bytes")]
     ConfigTooLarge,
+    #[error("it is only for a libvirt domain")]
+    NotADomain,
+    #[error("each disk needs a file of its own beside the XML; on the host, use --host-root /")]
+    NotBesideDomain,
 }
 
 pub(crate) fn run(
@@ -42,7 +48,7 @@ pub(crate) fn run(
     let (dir, ovf) = unpack_and_find_descriptor(&args.package, &staging, report)?;
     let text = files::open_in(&dir, &ovf)?;
     let text = files::read_text(text, Path::new(&ovf), descriptor::BYTES_MAX)?;
-    let mut machine = descriptor::read(&text).map_err(|error| OvfError::invalid(&ovf, error))?;
+    let mut machine = read_machine(args, &dir, &ovf, &text)?;
     let had_disks = !machine.disks.is_empty();
     let changed = find_risky_parameters(&machine);
     options::apply(args, &mut machine)?;
@@ -82,6 +88,35 @@ pub(crate) fn run(
     Ok(export)
 }
 
+fn read_machine(
+    args: &ImportArgs,
+    dir: &Path,
+    file: &str,
+    text: &str,
+) -> Result<Machine, OvfError> {
+    if !args.package.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("xml")) {
+        if args.host_root.is_some() {
+            return Err(OvfError::usage("--host-root", ImportError::NotADomain));
+        }
+        return descriptor::read(text).map_err(|error| OvfError::invalid(file, error));
+    }
+    let files = DomainFiles { dir, host_root: args.host_root.as_deref() };
+    let mut machine =
+        libvirt::read(text, &files).map_err(|error| OvfError::invalid(file, error))?;
+    let mut names = BTreeSet::new();
+    let images = machine.disks.iter().filter_map(|disk| disk.image.as_ref());
+    for image in images.filter(|image| image.host_path.is_none()) {
+        if !names.insert(&image.file) || !dir.join(&image.file).exists() {
+            return Err(OvfError::invalid(&image.file, ImportError::NotBesideDomain));
+        }
+    }
+    // The names of domains are seldom host names, so another one does not make this a copy.
+    if let Some(name) = &args.name {
+        machine.name = name.to_string();
+    }
+    Ok(machine)
+}
+
 fn create_dir(path: &Path) -> Result<(), OvfError> {
     DirBuilder::new().mode(0o700).create(path).map_err(OvfError::io("create", path))
 }
@@ -102,7 +137,11 @@ fn unpack_and_find_descriptor(
         create_dir(&dir)?;
         return archive::unpack(package, &dir).map(|ovf| (dir, ovf));
     }
-    match package.parent().zip(package.file_name()).filter(|_| has_extension("ovf")) {
+    match package
+        .parent()
+        .zip(package.file_name())
+        .filter(|_| has_extension("ovf") || has_extension("xml"))
+    {
         Some((dir, name)) => Ok((dir.to_owned(), name.to_string_lossy().into_owned())),
         None => Err(OvfError::invalid(package, ImportError::UnknownExtension)),
     }
@@ -114,10 +153,10 @@ fn verify(
     machine: &Machine,
     report: EventCallback<'_>,
 ) -> Result<(), OvfError> {
-    let images = machine.disks.iter().filter_map(|disk| Some(disk.image.as_ref()?.file.as_str()));
-    let used: Vec<&str> = images.chain([ovf]).collect();
-    for name in &used {
-        files::open_in(dir, name)?;
+    let mut used = vec![ovf];
+    for image in machine.disks.iter().filter_map(|disk| disk.image.as_ref()) {
+        image.open(dir)?;
+        used.push(&image.file);
     }
     let companion = |extension: &str| {
         let name = Path::new(ovf).with_extension(extension);

@@ -20,6 +20,7 @@ mod export;
 mod files;
 mod gzip;
 mod import;
+mod libvirt;
 mod machine;
 mod manifest;
 mod options;

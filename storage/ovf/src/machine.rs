@@ -1,6 +1,7 @@
 //! The description of a virtual machine that an OVF descriptor and a `config.ini` have in common.
 
 use std::net::Ipv6Addr;
+use std::path::PathBuf;
 
 use gantry_model::config::exports::{ORIGINAL_NAME_KEY, Section};
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
@@ -63,6 +64,8 @@ pub(crate) struct Disk {
     pub(crate) capacity_bytes: u64,
     /// `None` for an empty disk.
     pub(crate) image: Option<Image>,
+    /// The first bytes of a disk without an image.
+    pub(crate) content: Vec<u8>,
 }
 
 /// The file with the content of a disk.
@@ -73,6 +76,8 @@ pub(crate) struct Image {
     /// The value of `ovf:format`.
     pub(crate) format: String,
     pub(crate) is_gzip: bool,
+    /// Where the image is, if the operator allows that it is not beside the descriptor.
+    pub(crate) host_path: Option<PathBuf>,
 }
 
 /// Why a machine cannot become an instance.

@@ -197,6 +197,7 @@ fn read_disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskEle
         file_bytes: file.attribute("size").and_then(|size| size.parse().ok()),
         format: disk.attribute("format").unwrap_or_default().to_owned(),
         is_gzip,
+        host_path: None,
     };
     // The capacity may be a variable. Then the image's own size is used.
     Ok(Disk { capacity_bytes: capacity.unwrap_or(0), image: Some(image), ..Disk::default() })

@@ -6,3 +6,4 @@ mod fixture;
 mod hardware;
 mod hostile;
 mod import;
+mod libvirt;

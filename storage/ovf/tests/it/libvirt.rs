@@ -1,0 +1,72 @@
+//! Imports of libvirt domains.
+
+use std::fs;
+
+use crate::fixture::{Fixture, content, read_config};
+
+const IMPORT: &str = "import @in/shop.xml";
+
+fn with_domain() -> Fixture {
+    let fixture = Fixture::new();
+    fixture.write("in/shop.xml", include_str!("domain.xml"));
+    fixture.write("in/root.img", content());
+    fixture
+}
+
+#[test]
+fn devices_keep_their_addresses() {
+    let mut fixture = with_domain();
+    let config = read_config(&fixture.run(IMPORT).unwrap());
+    let stored = |key| config.get("gantry_machine", key).unwrap();
+    assert!(stored("nic0").contains(r#"{"bus":1,"slot":0}"#));
+    assert!(stored("disk0").contains(r#"{"bus":2,"slot":0}"#) && stored("disk0").contains("root1"));
+    let nic =
+        ["nic0_mac", "nic0_link", "nic0_vlan"].map(|key| config.get("instance", key).unwrap());
+    assert_eq!(nic, ["52:54:00:12:34:56", "br0", ".5:7"]);
+}
+
+#[test]
+fn what_is_not_kept_is_listed() {
+    let mut fixture = with_domain();
+    fixture.run(IMPORT).unwrap();
+    let changes = fixture.changes.join("\n");
+    for text in ["rhel9.4.0", "hostdev", "shop.fd\" was not found", "The TPM is new"] {
+        assert!(changes.contains(text), "{text}: {changes}");
+    }
+}
+
+#[test]
+fn the_variables_of_uefi_become_a_disk() {
+    let mut fixture = with_domain();
+    let variables = vec![7; 540_672];
+    fixture.write("in/shop.fd", &variables);
+    let export = fixture.run(IMPORT).unwrap();
+    assert_eq!(read_config(&export).get("instance", "disk1_name"), Some("efivars"));
+    assert!(fs::read(export.join("disk1.raw")).unwrap().starts_with(&variables));
+}
+
+#[test]
+fn paths_on_the_host_need_the_operators_consent() {
+    let mut fixture = with_domain();
+    fixture.run_shell("mkdir images; mv root.img images");
+    fixture.assert_fails(IMPORT, "--host-root");
+    let export = fixture.run(&format!("{IMPORT} --host-root @in")).unwrap();
+    assert!(fs::read(export.join("disk0.raw")).unwrap() == content());
+}
+
+#[test]
+fn a_running_domain_is_refused() {
+    let mut fixture = with_domain();
+    fixture.edit("in/shop.xml", "type='kvm'", "type='kvm' id='3'");
+    fixture.assert_fails(IMPORT, "shut it down");
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn a_disk_that_qemu_has_open_is_refused() {
+    let mut fixture = with_domain();
+    fixture.run_shell("qemu-nbd --fork -f raw -k $PWD/socket --pid-file pid root.img 2>log >&2");
+    let result = fixture.run(IMPORT);
+    fixture.run_shell("kill $(cat pid)");
+    assert!(result.unwrap_err().to_string().contains("another program has it open"));
+}
