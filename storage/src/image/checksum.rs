@@ -50,25 +50,35 @@ pub fn verify_checksum(file: &File, expected: &str) -> io::Result<()> {
 }
 
 /// Finds a file's checksum in the output of `sha256sum` or `sha512sum`, with or without `--tag`.
-#[must_use]
+///
+/// The only checksum of a list counts for any name. Some distributions publish it alone, and others
+/// under the name of the build to which the file's name is a link.
 pub fn find_checksum<'a>(list: &'a str, name: &str) -> Option<&'a str> {
     let entry = |line: &'a str| {
-        let (first, rest) = line.trim_end().split_once(' ')?;
+        let (first, rest) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
         match first {
             "SHA256" | "SHA512" => rest.strip_prefix('(')?.rsplit_once(") = "),
             _ => Some((rest.strip_prefix([' ', '*']).unwrap_or(rest), first)),
         }
     };
     let has_name = |file: &str| file.strip_prefix("./").unwrap_or(file) == name;
-    list.lines()
-        .filter_map(entry)
-        .find(|(file, sum)| has_name(file) && is_checksum(sum))
-        .map(|(_, sum)| sum)
+    let entries: Vec<_> =
+        list.lines().filter_map(entry).filter(|(_, sum)| is_checksum(sum)).collect();
+    entries.iter().find(|(file, _)| has_name(file) || entries.len() == 1).map(|(_, sum)| *sum)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_only_checksum_of_a_list_needs_no_matching_name() {
+        let sum = "a".repeat(128);
+        for list in [format!("{sum}\n"), format!("{sum}  a-Build6.63.img\n")] {
+            assert_eq!(find_checksum(&list, "a.img"), Some(sum.as_str()));
+            assert_eq!(find_checksum(&list.repeat(2), "a.img"), None);
+        }
+    }
 
     #[test]
     fn the_lists_of_debian_ubuntu_and_fedora_are_read() {

@@ -70,8 +70,10 @@ impl LogicalUnit for ImageAdd {
         let has_proof = proofs.iter().any(|proof| proof.is_some());
         let problem = if self.checksum.as_deref().is_some_and(|checksum| !is_checksum(checksum)) {
             "checksum must be a SHA-256 or SHA-512: 64 or 128 hexadecimal digits"
-        } else if self.signature.is_some() != self.keyring.is_some() {
+        } else if self.signature.is_some() && self.keyring.is_none() {
             "signature and keyring must be given together"
+        } else if self.keyring.is_some() && self.signature.is_none() && self.checksums.is_none() {
+            "keyring needs a signature, or a list of checksums that contains one"
         } else if has_proof && self.no_verify {
             "no_verify cannot be used with a checksum or a signature"
         } else if is_download(&self.source) && !has_proof && !self.no_verify {

@@ -40,6 +40,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "URL|FILE")]
     signature: Option<String>,
     /// Keys that may have made the signature, as `gpg --export` writes them
+    ///
+    /// Without --signature, the list of checksums must contain its signature, as Fedora's do.
     #[arg(long, value_name = "FILE")]
     keyring: Option<String>,
     /// Accept a download without a checksum or a signature

@@ -205,24 +205,39 @@ pub(crate) async fn verify(
     let image = find(Some(&source.image), IMAGE).await?.unwrap_or_default();
     let list = find(source.checksums.as_ref(), CHECKSUMS).await?;
     let mut notes = Vec::new();
-    if let Some(signature) = find(source.signature.as_ref(), SIGNATURE).await? {
+    let signature = find(source.signature.as_ref(), SIGNATURE).await?;
+    let mut signed_list = None;
+    if signature.is_some() || source.keyring.is_some() {
         let keyring =
             find(source.keyring.as_ref(), "keyring").await?.ok_or("no keyring is given")?;
-        let gpgv = Command::new("/usr/bin/gpgv").args(["--homedir", "/nonexistent", "--keyring"]);
-        let gpgv = gpgv.args([&keyring, &signature, list.as_ref().unwrap_or(&image)]);
+        let gpgv = Command::new("/usr/bin/gpgv")
+            .args(["--homedir", "/nonexistent", "--keyring"])
+            .arg(&keyring);
+        let gpgv = match &signature {
+            Some(signature) => gpgv.args([signature, list.as_ref().unwrap_or(&image)]),
+            // A list that contains its signature may also have text that is not signed.
+            None => gpgv.args(["--output", "-"]).arg(list.as_ref().ok_or("nothing is signed")?),
+        };
         let checked = env.programs.run(gpgv.timeout(SIGNATURE_TIMEOUT)).await;
-        checked.map_err(|error| {
+        let output = checked.map_err(|error| {
             format!("the signature was not accepted: {}", explain_failure(&error, "gpgv"))
         })?;
+        signed_list = signature.is_none().then(|| output.text());
         gantry_host::stall::report_progress();
         notes.push("The signature is correct".to_owned());
     }
     let mut expected = Vec::from_iter(source.checksum.clone());
     if let Some(list) = list {
-        let list = run_disk_io(env, move || read_text(&list)).await?;
+        let list = match signed_list {
+            Some(text) => text,
+            None => run_disk_io(env, move || read_text(&list)).await?,
+        };
         let name = file_name(&source.image);
         let missing = || format!("the list of checksums has no SHA-256 or SHA-512 of {name}");
         expected.push(find_checksum(&list, name).ok_or_else(missing)?.to_owned());
+        if !list.split([' ', '*', '/', '(', ')', '\r', '\n']).any(|word| word == name) {
+            notes.push(format!("The list does not name {name}, so its only checksum is used"));
+        }
     }
     if !expected.is_empty() {
         notes.push("The checksum is correct".to_owned());
