@@ -48,6 +48,7 @@
 //! - Gantry rejects duplicate node or instance names, except in `hinfo` and `hroller`.
 //! - Ganeti's `hbal` may move a forthcoming instance next to one with the same exclusion tag.
 //!   [`plan`] does not.
+//! - In Ganeti, an instance with local disks that violates the policy makes its group fail N+1.
 //! - With `-v -v`, Gantry does not dump the in-memory representation of the policy.
 
 #![warn(missing_docs)]

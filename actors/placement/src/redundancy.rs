@@ -198,14 +198,12 @@ impl AffectedInstances {
             let load = layout.load(other);
             let taken =
                 taken.iter().find(|(target, _)| *target == other).map_or(0, |taken| taken.1);
-            let allows = |&instance: &InstanceIdx| cluster.check_policy(instance, other).is_ok();
             other != node
                 && capacity.group == group
                 && load.unallocated_memory_mib(capacity) > memory + taken
                 && (disk == 0 || load.real.free_disk_mib > disk)
                 && (self.fixed.is_empty() || !capacity.exclusive_storage)
                 && cluster.can_migrate(node, other)
-                && self.fixed.iter().all(allows)
         })
     }
 
@@ -250,7 +248,8 @@ impl AffectedInstances {
     }
 }
 
-/// Finds the best node on which to recreate an instance that cannot move.
+/// Finds the best node on which to recreate an instance that cannot move. It stays in its group, so
+/// the policy is not checked: one instance that violates it would forbid all others.
 fn recreate(
     cluster: &Cluster,
     layout: &Layout,
@@ -262,7 +261,6 @@ fn recreate(
     let mut best: Option<(f64, NodeIdx, Change)> = None;
     for &node in targets {
         let placement = Placement { primary: node, secondary: None };
-        let Ok(()) = cluster.check_policy(instance, node) else { continue };
         let Ok(change) = layout.admit(cluster, instance, placement, true) else { continue };
         let score = balance.score_after(cluster, layout, &change);
         if best.as_ref().is_none_or(|(lowest, ..)| score <= *lowest) {

@@ -301,6 +301,12 @@ impl Allocation {
         let may_allocate = args.accept_existing_errors
             || (args.independent_groups && some_open)
             || bad_nodes.is_empty();
+        if !may_allocate && some_open {
+            ctx.warn(
+                "Note: nothing is counted, because some nodes fail N+1. --independent-groups \
+                 counts the other groups, and --accept-existing-errors all of them.",
+            )?;
+        }
         let targets = Targets::select(cluster, &nodes, &options, template.n_nodes(), true);
         if may_allocate && let Some(shortage) = targets.empty_error(cluster) {
             return Err(error(format_args!("failure during allocation: {shortage}")));
