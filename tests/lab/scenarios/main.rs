@@ -9,6 +9,7 @@ mod lvm;
 mod network;
 mod one_writer;
 mod power_loss;
+mod qa;
 mod readme;
 mod recordings;
 mod replicas;

@@ -120,7 +120,8 @@ impl Shell {
         Output { script: script.to_owned(), exit_code: status.code(), stdout, stderr }
     }
 
-    pub(crate) fn launcher(&self) -> String {
+    /// The command line that runs a shell command on this machine, for other programs.
+    pub fn launcher(&self) -> String {
         self.launcher.join(" ")
     }
 
