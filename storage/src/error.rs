@@ -157,6 +157,12 @@ pub enum StorageError {
     /// A file or volume of that name exists, but has the wrong size.
     #[error("{path} exists with {actual_bytes} bytes, not {expected_bytes}")]
     Conflict { path: PathBuf, expected_bytes: u64, actual_bytes: u64 },
+    /// A provider attached a volume for a disk that is still to be created.
+    #[error(
+        "provider {provider} already has a volume for this disk's name and parameters, which may \
+         belong to another instance; give the disk another name"
+    )]
+    VolumeExists { provider: String },
     /// The disk does not exist.
     #[error("disk {disk} does not exist at {location}")]
     NotFound { disk: DiskUuid, location: String },
@@ -339,7 +345,9 @@ impl StorageError {
             | Self::Panicked { may_have_acted: true, .. } => FaultCode::OutcomeUnknown,
             Self::Panicked { .. } => FaultCode::InternalError,
             Self::NoSpace { .. } | Self::NoSpindles { .. } => FaultCode::InsufficientResources,
-            Self::Conflict { .. } | Self::GroupExists { .. } => FaultCode::AlreadyExists,
+            Self::Conflict { .. } | Self::GroupExists { .. } | Self::VolumeExists { .. } => {
+                FaultCode::AlreadyExists
+            }
             Self::NotFound { .. }
             | Self::SnapshotMissing { .. }
             | Self::Outdated { .. }

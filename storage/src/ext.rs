@@ -5,6 +5,11 @@
 //! as missing. A lookup therefore attaches the volume, and detaches it again unless it was already
 //! attached. Each attached volume has a marker file, so that a restarted daemon still knows which
 //! volumes are attached.
+//!
+//! Some providers name a volume after the disk's name or a parameter, so a new disk can lead to the
+//! volume of another. Further marker files record whether a creation made the volume.
+
+mod markers;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,6 +28,7 @@ use gantry_model::storage_units::ProviderReport;
 use gantry_wire::ErrorChain;
 use tokio::sync::Mutex;
 
+use self::markers::Marker;
 use crate::blockdev::find_device;
 use crate::contract::grow::Grow;
 use crate::contract::rename::Rename;
@@ -45,7 +51,7 @@ pub struct ExtStorage {
     runner: Arc<dyn CommandRunner>,
     blocking: Arc<dyn Blocking>,
     search_path: Vec<PathBuf>,
-    /// The directory with a marker file for each attached volume.
+    /// The directory with the marker files.
     marker_dir: PathBuf,
     /// Serializes operations on a disk, so that a lookup cannot detach a volume that was just
     /// attached for a guest. The first byte of the disk's id selects the lock.
@@ -246,42 +252,28 @@ impl Scripts<'_> {
         }
     }
 
-    async fn is_marked_attached(&self) -> Result<bool, StorageError> {
-        self.access_marker(Path::try_exists).await
-    }
-
-    async fn mark_attached(&self) -> Result<(), StorageError> {
-        let marker_dir = self.storage.marker_dir.clone();
-        self.access_marker(move |path| {
-            if !path.try_exists()? {
-                std::fs::create_dir_all(marker_dir)?;
-                std::fs::write(path, "")?;
+    /// Creates the volume, unless an earlier attempt has. Refuses a volume that was there before.
+    async fn create(&self) -> Result<(), StorageError> {
+        if self.has(Marker::Created).await? {
+            if self.find().await?.is_some() {
+                return Ok(());
             }
-            Ok(())
-        })
-        .await
-    }
-
-    async fn mark_detached(&self) -> Result<(), StorageError> {
-        self.access_marker(|path| {
-            if path.try_exists()? {
-                std::fs::remove_file(path)?;
+        } else {
+            self.set(Marker::NotCreated).await?;
+            // It stays attached, because a guest may be using it.
+            if self.try_attach().await?.is_some() {
+                return Err(StorageError::VolumeExists { provider: self.provider.to_owned() });
             }
-            Ok(())
-        })
-        .await
-    }
-
-    /// Calls `access` with the path of the volume's marker file, on the blocking pool.
-    async fn access_marker<T: Send + 'static>(
-        &self,
-        access: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, StorageError> {
-        let attempt = "update";
-        let path = self.storage.marker_dir.join(self.disk.uuid.to_string());
-        let work =
-            move || access(&path).map_err(|source| StorageError::Io { attempt, path, source });
-        self.storage.run_blocking(work).await?
+            self.set(Marker::Created).await?;
+        }
+        self.clear(Marker::NotCreated).await?;
+        let created = self.run("create", &[("VOL_SIZE", self.disk.size.0.to_string())]).await;
+        // The cause may be an existing volume that only another node can attach.
+        if created.is_err() {
+            self.set(Marker::NotCreated).await?;
+            self.clear(Marker::Created).await?;
+        }
+        created.map(drop)
     }
 
     /// Runs the `attach` script. Returns `None` if the provider refuses to attach the volume.
@@ -354,7 +346,8 @@ impl Scripts<'_> {
         choose: impl FnOnce(AttachOutput) -> Result<Device, StorageError>,
     ) -> Result<Device, StorageError> {
         let attached = self.attach().await?;
-        self.mark_attached().await?;
+        self.set(Marker::Attached).await?;
+        self.clear(Marker::NotCreated).await?;
         check_min_size(self.disk, Some(attached.info.size_bytes))?;
         let device = choose(attached)?;
         // A migration opens the volume on two nodes, and this call cannot know whether one follows.
@@ -365,7 +358,7 @@ impl Scripts<'_> {
     /// Inspects the volume, and leaves it attached only if it was attached before.
     async fn inspect(&self) -> Result<Option<AttachOutput>, StorageError> {
         let Some(mut attached) = self.try_attach().await? else { return Ok(None) };
-        attached.info.in_use = self.is_marked_attached().await?;
+        attached.info.in_use = self.has(Marker::Attached).await?;
         if !attached.info.in_use {
             self.run("detach", &[]).await?;
         }
@@ -397,11 +390,11 @@ impl Scripts<'_> {
     }
 
     async fn detach(&self) -> Result<(), StorageError> {
-        if self.is_marked_attached().await? {
+        if self.has(Marker::Attached).await? {
             self.run("close", &[]).await?;
             self.run("detach", &[]).await?;
         }
-        self.mark_detached().await
+        self.clear(Marker::Attached).await
     }
 
     async fn set_owner(&self, owner: &InstanceName) -> Result<(), StorageError> {
@@ -461,12 +454,8 @@ impl Storage for ExtStorage {
         new: &'a DiskCreate,
     ) -> BoxFuture<'a, Result<AllocatedSpace, StorageError>> {
         Box::pin(async {
-            let disk = &new.disk;
             let scripts = self.lock_and_load_scripts(&new.disk).await?;
-            scripts.check_parameters()?;
-            if scripts.find().await?.is_none() {
-                scripts.run("create", &[("VOL_SIZE", disk.size.0.to_string())]).await?;
-            }
+            scripts.create().await?;
             let allocated = scripts.inspect_allocated_space(0).await?;
             scripts.set_owner(&new.owner).await?;
             Ok(allocated)
@@ -476,11 +465,16 @@ impl Storage for ExtStorage {
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
             let scripts = self.lock_and_load_scripts(disk).await?;
-            scripts.detach().await?;
-            match scripts.run("remove", &[]).await {
-                Err(_) if scripts.find().await?.is_none() => Ok(()),
-                removed => removed.map(drop),
+            if scripts.has(Marker::NotCreated).await? {
+                return Ok(());
             }
+            scripts.detach().await?;
+            if let Err(error) = scripts.run("remove", &[]).await
+                && scripts.find().await?.is_some()
+            {
+                return Err(error);
+            }
+            scripts.clear(Marker::Created).await
         })
     }
 
@@ -552,7 +546,15 @@ impl Storage for ExtStorage {
     }
 
     fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
-        Box::pin(recover_by_finding(self, intent, false))
+        Box::pin(async move {
+            if let DiskIntent::Create(new) = intent
+                && let Ok(scripts) = self.lock_and_load_scripts(&new.disk).await
+                && !scripts.has(Marker::Created).await.unwrap_or(false)
+            {
+                return Recovery::NotStarted;
+            }
+            recover_by_finding(self, intent, false).await
+        })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Integration tests of the storage backends. Those in `lab` only run in a lab machine.
 
+mod ext;
 mod fake;
 mod fake_mirrored;
 mod file;

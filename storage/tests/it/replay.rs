@@ -16,7 +16,7 @@ use gantry_storage::Storage;
 use gantry_storage::conformance::new_disk;
 use uuid::Uuid;
 
-fn volume(number: u128, location: DiskLocation) -> Volume {
+pub(crate) fn volume(number: u128, location: DiskLocation) -> Volume {
     Volume {
         uuid: DiskUuid(Uuid::from_u128(number)),
         instance: InstanceUuid(Uuid::nil()),

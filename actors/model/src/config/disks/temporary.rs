@@ -30,8 +30,10 @@ impl Volume {
             }
             mut location @ DiskLocation::Ext { .. } => {
                 // The name is fixed, as in Ganeti, so a disk can have only one snapshot.
-                if let DiskLocation::Ext { name, .. } = &mut location {
+                if let DiskLocation::Ext { name, label, .. } = &mut location {
                     name.push_str(".snap");
+                    // Some providers find a volume by its label, and would remove the origin.
+                    *label = None;
                 }
                 location
             }
