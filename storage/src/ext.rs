@@ -64,8 +64,6 @@ struct Scripts<'a> {
     disk: &'a Volume,
     provider: &'a str,
     directory: PathBuf,
-    /// The names in the provider's `parameters.list`, in lower case.
-    known_parameters: Vec<String>,
     variables: Vec<(String, String)>,
     _guard: tokio::sync::MutexGuard<'a, ()>,
 }
@@ -100,11 +98,8 @@ fn join_paths(directories: &[PathBuf]) -> String {
     paths.join(" or ")
 }
 
-/// Returns a provider's directory and the names of its parameters.
-fn find_provider(
-    search_path: &[PathBuf],
-    name: &str,
-) -> Result<(PathBuf, Vec<String>), ProviderError> {
+/// Returns the directory of a complete provider.
+fn find_provider(search_path: &[PathBuf], name: &str) -> Result<PathBuf, ProviderError> {
     let mut candidates =
         search_path.iter().filter(|_| is_program_name(name)).map(|parent| parent.join(name));
     let Some(directory) = candidates.find(|candidate| candidate.is_dir()) else {
@@ -113,8 +108,8 @@ fn find_provider(
             search_path: search_path.to_vec(),
         });
     };
-    let names = read_parameters(&directory, name)?.into_iter().map(|(name, _)| name.to_lowercase());
-    Ok((directory, names.collect()))
+    read_parameters(&directory, name)?;
+    Ok(directory)
 }
 
 /// Checks that the provider is complete, and returns the entries of its `parameters.list`.
@@ -191,8 +186,8 @@ impl ExtStorage {
         result.map_err(|source| StorageError::NoThread { attempt: "use a provider", source })
     }
 
-    /// Returns a provider's directory and the names of its parameters.
-    async fn load_provider(&self, name: &str) -> Result<(PathBuf, Vec<String>), StorageError> {
+    /// Returns the directory of a complete provider.
+    async fn load_provider(&self, name: &str) -> Result<PathBuf, StorageError> {
         let search_path = self.search_path.clone();
         let name = name.to_owned();
         let found = self.run_blocking(move || find_provider(&search_path, &name)).await?;
@@ -209,7 +204,7 @@ impl ExtStorage {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        let (directory, known_parameters) = self.load_provider(provider).await?;
+        let directory = self.load_provider(provider).await?;
         let extp_variables = parameters
             .iter()
             .map(|(key, value)| (format!("EXTP_{}", key.to_uppercase()), value.clone()));
@@ -219,7 +214,7 @@ impl ExtStorage {
         let variables = extp_variables.chain(ids).chain(label).collect();
         let _guard =
             self.locks[usize::from(disk.uuid.0.as_bytes()[0]) % self.locks.len()].lock().await;
-        Ok(Scripts { storage, disk, provider, directory, known_parameters, variables, _guard })
+        Ok(Scripts { storage, disk, provider, directory, variables, _guard })
     }
 }
 
@@ -400,19 +395,6 @@ impl Scripts<'_> {
     async fn set_owner(&self, owner: &InstanceName) -> Result<(), StorageError> {
         let text = format!("{OWNER_TAG}{owner}").chars().take(128).collect();
         self.run("setinfo", &[("VOL_METADATA", text)]).await.map(drop)
-    }
-
-    fn check_parameters(&self) -> Result<(), StorageError> {
-        let mut keys = self.variables.iter().filter_map(|(key, _)| key.strip_prefix("EXTP_"));
-        let Some(key) = keys.find(|key| !self.known_parameters.contains(&key.to_lowercase()))
-        else {
-            return Ok(());
-        };
-        let provider = self.provider;
-        let key = key.to_lowercase();
-        let known = self.known_parameters.join(", ");
-        let reason = format!("provider {provider} has no parameter {key}; it has: {known}");
-        Err(StorageError::NotSetUp { reason })
     }
 }
 

@@ -89,6 +89,23 @@ pub struct ProviderReport {
     pub has_snapshots: bool,
 }
 
+impl ProviderReport {
+    /// Returns a warning if `parameters.list` lacks `key`. Public providers read parameters that
+    /// they do not list, and list families as `prefix*`.
+    #[must_use]
+    pub fn warn_if_unlisted(&self, key: &str) -> Option<String> {
+        let key = key.to_lowercase();
+        let mut names = self.parameters.iter().map(|(name, _)| name.to_lowercase());
+        let is_listed = names.any(|name| match name.strip_suffix('*') {
+            Some(prefix) => key.starts_with(prefix),
+            None => key == name,
+        });
+        let provider = &self.name;
+        (!is_listed)
+            .then(|| format!("Provider {provider} lists no parameter {key}, and may ignore it"))
+    }
+}
+
 /// A storage unit of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StorageUnit {

@@ -108,10 +108,9 @@ fn a_provider_is_checked_and_takes_the_snapshot_for_an_export() {
     lab.run("gantry storage diagnose")
         .assert_matches("lab1.example, status: invalid - .* lacks .*half/attach");
     let disk = "-t ext --disk 0:size=8M,provider=loop,dir=/srv/volumes";
-    lab.assert_fails(
-        &format!("{ADD} {disk},colour=red --no-install web1"),
-        "no parameter colour; it has: dir",
-    );
+    lab.run(&format!("{ADD} {disk},colour=red --no-install web1 2>&1"))
+        .assert_matches("lists no parameter colour");
+    lab.run("gantry instance remove -f web1");
 
     lab.add_guest(disk);
     lab.wait_for_guest_boot(1);

@@ -13,8 +13,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::config::Volume;
 use gantry_model::config::images::{is_download, strip_query};
+use gantry_model::config::{DiskLocation, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::calls::{
@@ -53,6 +53,17 @@ pub(super) async fn recover(env: &NodeEnv, disk: &Volume, intent: DiskIntent<'_>
     }
 }
 
+async fn warn_of_unlisted_parameters(storage: &dyn Storage, disk: &Volume) -> Vec<String> {
+    if let DiskLocation::Ext { provider, parameters, .. } = &disk.location
+        && let Some(providers) = storage.capabilities().providers
+        && let Ok(reports) = providers.list_providers().await
+        && let Some(report) = reports.iter().find(|report| report.name == *provider)
+    {
+        return parameters.keys().filter_map(|key| report.warn_if_unlisted(key)).collect();
+    }
+    Vec::new()
+}
+
 impl CallHandler for DiskCreate {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
@@ -60,7 +71,9 @@ impl CallHandler for DiskCreate {
             let storage = storage_of(env, &self.disk, &attempted)?;
             let created = storage.create(self).await;
             env.resources_changed.notify_one();
-            Ok(created.map_err(|error| disk_fault(&error, &attempted))?.into_outcome())
+            let outcome = created.map_err(|error| disk_fault(&error, &attempted))?.into_outcome();
+            let warnings = warn_of_unlisted_parameters(&*storage, &self.disk).await;
+            Ok(CallOutcome { warnings, ..outcome })
         }
         .boxed()
     }

@@ -206,9 +206,8 @@ fn change_provider_parameters(
         };
         let reports = require_answer(facts, &plan.node, &TypedQuery::providers())?;
         let report = reports.iter().find(|report| report.name == *provider);
-        let mut known = report.into_iter().flat_map(|report| &report.parameters);
-        if !known.any(|(name, _)| name.eq_ignore_ascii_case(key)) {
-            return Err(wrong_input(format!("disks: provider {provider} has no parameter {key}")));
+        if let Some(warning) = report.and_then(|report| report.warn_if_unlisted(key)) {
+            plan.log_lines.push(format!(" - WARNING: {warning}"));
         }
         parameters.retain(|name, _| !name.eq_ignore_ascii_case(key));
         if value != PARAMETER_DEFAULT {

@@ -146,6 +146,8 @@ pub(super) fn provider_parameters_fault(index: usize, disk: &DiskRequest) -> Fau
     let pairs: String = disk
         .ext_params
         .iter()
+        .map(|(key, value)| (key.as_str(), value))
+        .chain(disk.name.as_ref().map(|name| ("name", name)))
         .map(|(key, value)| format!(",{}={}", shell_quote(key), shell_quote(value)))
         .collect();
     wrong_input(format!(
