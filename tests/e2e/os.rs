@@ -67,6 +67,16 @@ fn hypervisor_parameters_come_from_the_instance_its_variant_its_os_or_the_cluste
     );
 }
 
+#[test]
+fn a_file_that_a_script_truncates_gets_its_size_back() {
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, r#"echo system >"$DISK_0_PATH""#);
+    add_instance(&cluster, "-o tiny+small").success();
+    let disk = std::fs::read(cluster.list_disk_files().first().expect("a disk")).expect("reads");
+    assert!(disk.starts_with(b"system"));
+    assert_eq!(disk.len(), 4 << 20);
+}
+
 fn assert_script_env(cluster: &Cluster, variables: &[&str]) {
     let disk = std::fs::read(cluster.list_disk_files().first().expect("a disk")).expect("reads");
     let disk = String::from_utf8_lossy(&disk);

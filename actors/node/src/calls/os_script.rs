@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, Device, stall};
+use gantry_model::config::DiskTemplate;
 use gantry_model::config::os::{
     OsDefinition, OsScript, find_usable, parameter_variable, split_variant,
 };
@@ -80,7 +81,10 @@ pub(super) async fn run_on_disks(
     let definition = find_usable(&available, &call.os)
         .map_err(|error| Fault::new(FaultCode::UnknownEntity, error.to_string()))?;
     let result = match attach(call, env, &describe_attempt(call)).await {
-        Ok(paths) => run(call, env, definition, &paths, pipe).await,
+        Ok(paths) => {
+            let result = run(call, env, definition, &paths, pipe).await;
+            result.and(restore_file_sizes(call, env).await)
+        }
         Err(fault) => Err(fault),
     };
     let warnings = release(call, env).await;
@@ -143,6 +147,25 @@ async fn attach(
         }
     }
     Ok(paths)
+}
+
+/// A script that was written for block devices truncates a file, with `dd` or `qemu-img convert`.
+async fn restore_file_sizes(call: &InstanceRunOsScript, env: &NodeEnv) -> Result<(), Fault> {
+    for disk in &call.disks {
+        let attempted = format!("restore the size of disk {}", disk.index);
+        let to_fault = |error| disk_fault(&error, &attempted);
+        let storage = storage_of(env, disk, &attempted)?;
+        if matches!(
+            disk.template(),
+            DiskTemplate::File | DiskTemplate::SharedFile | DiskTemplate::Gluster
+        ) && let Some(found) = storage.find(disk).await.map_err(to_fault)?
+            && found.size_bytes < disk.size.bytes()
+            && let Some(growth) = storage.capabilities().grow
+        {
+            growth.grow(disk).await.map_err(to_fault)?;
+        }
+    }
+    Ok(())
 }
 
 /// Waits until the disks are closed, and detaches them. Returns warnings.
