@@ -81,10 +81,16 @@ macro_rules! backend_parameters {
                 Ok(())
             }
 
-            /// Returns `defaults` with these overrides applied.
+            /// Returns `defaults` with these overrides applied. An inherited `minmem` is lowered to
+            /// `maxmem`, because scripts for Ganeti assume that it is small.
             #[must_use]
             pub fn apply_to(&self, defaults: &BackendParams) -> BackendParams {
-                BackendParams { $($field: self.$field.unwrap_or(defaults.$field),)* }
+                let mut params =
+                    BackendParams { $($field: self.$field.unwrap_or(defaults.$field),)* };
+                if self.minmem.is_none() && params.maxmem > 0 {
+                    params.minmem = params.minmem.min(params.maxmem);
+                }
+                params
             }
 
             /// Names and values that are set.

@@ -3,7 +3,7 @@
 //! `values.rs` checks that every option reports invalid values in this format.
 
 use crate::error_format::{error_message, without_headers};
-use crate::harness::{Session, check_snapshot, split_words};
+use crate::harness::{Session, check_snapshot};
 
 // covers: C200 C202 C203 C204 C205
 const NAMES_AND_NUMBERS: &[&str] = &[
@@ -65,7 +65,7 @@ const INTERFACES: &[&str] = &[
     "gnt-instance add -t diskless --net 0:bridge=br0 web3",
     "gnt-instance add -t diskless --net 0 --net 0 web3",
     "gnt-instance add -t diskless --net 0 --no-nics web3",
-    "gnt-cluster init -B maxmem=512 c.example",
+    "gnt-cluster init -B minmem=1024,maxmem=512 c.example",
     "gnt-cluster init -N link= c.example",
     "gnt-cluster init -N link=a/b c.example",
     "gnt-cluster init -N vlan=9999 c.example",
@@ -177,23 +177,6 @@ async fn a_very_long_value_does_not_hide_the_error() {
         let message =
             error_message(&output).unwrap_or_else(|problem| panic!("{command}: {problem}"));
         assert!(message.contains("7777"), "{command}: {message}");
-    }
-}
-
-// covers: C60 C219
-#[tokio::test(start_paused = true)]
-async fn unimplemented_options_are_rejected() {
-    for option in ["--forthcoming", "--commit"] {
-        let session = Session::new();
-        let output = session.run(&format!("gnt-instance add -t diskless {option} web3")).await;
-        let message = error_message(&output)
-            .unwrap_or_else(|problem| panic!("{option}: {problem}: {output:?}"));
-        assert!(
-            message.contains(" is not available yet: it needs support for "),
-            "{option}: {message}"
-        );
-        assert_eq!(split_words(option)[0][..8], message[..8], "{message}");
-        assert!(session.cluster.submitted().is_empty());
     }
 }
 

@@ -91,7 +91,7 @@ fn columns_of_an_instance() {
         "nic.count": 0,
         "nic.macs": [],
         "nic.uuids": [],
-        "beparams": {"always_failover": false, "auto_balance": true, "maxmem": 512, "minmem": 1024,
+        "beparams": {"always_failover": false, "auto_balance": true, "maxmem": 512, "minmem": 512,
                      "spindle_use": 1, "vcpus": 1},
         "custom_beparams": {"maxmem": 512},
         "hvparams": {},
