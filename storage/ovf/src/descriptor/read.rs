@@ -75,7 +75,7 @@ pub(crate) fn read(text: &str) -> Result<Machine, DescriptorError> {
 
     for element in select_disks(envelope.child("DiskSection"), &hardware, &mut machine.changes) {
         let id = element.attribute("diskId");
-        let disk = read_disk(element, envelope.child("References"));
+        let disk = read_disk(element, envelope);
         let disk = disk.map_err(|problem| DescriptorError::Disk {
             id: id.unwrap_or_default().to_owned(),
             problem,
@@ -131,10 +131,14 @@ fn select_disks<'a>(
     let mut disks = Vec::new();
     for drive in hardware.drives() {
         let id = disk_id(drive);
-        match unused.iter().position(|disk| disk.attribute("diskId") == Some(id)) {
-            Some(index) => disks.push(unused.remove(index)),
-            None => changes.push(format!("The drive for {id:?} has no disk of its own")),
+        // Appliances fill several drives with copies of one empty disk.
+        let disk = section.find("Disk", "diskId", Some(id));
+        if disk.exists() {
+            disks.push(disk);
+        } else {
+            changes.push(format!("The drive for {id:?} has no disk"));
         }
+        unused.retain(|disk| disk.attribute("diskId") != Some(id));
     }
     if disks.is_empty() {
         return unused;
@@ -171,16 +175,17 @@ fn read_sizes(hardware: &Hardware<'_>, machine: &mut Machine) -> Result<(), Desc
     Ok(())
 }
 
-fn read_disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementError> {
+fn read_disk(disk: Element<'_>, envelope: Element<'_>) -> Result<Disk, DiskElementError> {
     if disk.attribute("parentRef").is_some_and(|parent| !parent.is_empty()) {
         return Err(DiskElementError::HasParent);
     }
     let units = disk.attribute("capacityAllocationUnits").unwrap_or("byte");
-    let capacity = parse_size(disk.attribute("capacity").unwrap_or("0"), units);
-    let Some(id) = disk.attribute("fileRef") else {
+    let capacity = disk.attribute("capacity").unwrap_or("0");
+    let capacity = parse_size(resolve_property(capacity, envelope).unwrap_or(capacity), units);
+    let Some(id) = disk.attribute("fileRef").filter(|id| !id.is_empty()) else {
         return Ok(Disk { capacity_bytes: capacity?, ..Disk::default() });
     };
-    let file = references.find("File", "id", Some(id));
+    let file = envelope.child("References").find("File", "id", Some(id));
     let Some(name) = file.attribute("href") else {
         return Err(DiskElementError::MissingFile { id: id.to_owned() });
     };
@@ -201,6 +206,13 @@ fn read_disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskEle
     };
     // The capacity may be a variable. Then the image's own size is used.
     Ok(Disk { capacity_bytes: capacity.unwrap_or(0), image: Some(image), ..Disk::default() })
+}
+
+/// Returns the default value of the property if `text` is `${KEY}`.
+fn resolve_property<'a>(text: &str, envelope: Element<'a>) -> Option<&'a str> {
+    let key = text.strip_prefix("${")?.strip_suffix('}')?;
+    let mut sections = envelope.child("VirtualSystem").children_named("ProductSection");
+    sections.find_map(|section| section.find("Property", "key", Some(key)).attribute("value"))
 }
 
 /// Converts an amount in units such as `byte * 2^20` or `MegaBytes` to bytes.

@@ -87,3 +87,24 @@ fn a_virtualbox_interface_keeps_its_model_and_address() {
     assert_eq!(config.get("instance", "nic0_mac"), Some("08:00:27:00:00:0a"));
     assert_eq!(config.get("hypervisor", "nic_type"), Some("e1000"));
 }
+
+#[test]
+fn each_drive_gets_a_copy_of_a_disk_that_they_share() {
+    let hardware = [
+        item("", "ResourceType=17 InstanceID=1 HostResource=/disk/d2"),
+        item("", "ResourceType=17 InstanceID=2 HostResource=/disk/d2"),
+    ];
+    assert_eq!(disk_sizes(&import(&hardware, "").0), ["2", "2"]);
+}
+
+#[test]
+fn an_empty_disk_takes_its_size_from_a_property() {
+    let mut fixture = Fixture::new();
+    let descriptor = "<Envelope>
+        <DiskSection><Disk diskId='d' fileRef='' capacity='${size}'/></DiskSection>
+        <VirtualSystem id='vm'>
+        <ProductSection><Property key='size' value='3145728'/></ProductSection>
+        </VirtualSystem></Envelope>";
+    fixture.write("in/vm.ovf", descriptor);
+    assert_eq!(disk_sizes(&read_config(&fixture.run("import @in/vm.ovf").unwrap())), ["3"]);
+}
