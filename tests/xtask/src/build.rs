@@ -29,9 +29,15 @@ pub(crate) fn build_release(package: &str) -> Result<PathBuf> {
 }
 
 pub(crate) fn build_package(program: &Path) -> Result<()> {
-    let package = read_stdout(command("packaging/deb").arg(program))?;
-    run(command("packaging/check-deb").arg(&package))?;
-    println!("{package}");
+    let packages = read_stdout(command("packaging/deb").arg(program))?;
+    run(command("packaging/check-deb").args(packages.lines()))?;
+    let manual = read_stdout(command("packaging/manual").arg(program))?;
+    let files = packages.lines().chain([manual.as_str()]);
+    let names = files.filter_map(|path| Path::new(path).file_name());
+    let checksums = read_stdout(command("sha256sum").args(names).current_dir(target_dir()))?;
+    let list = target_dir().join("SHA256SUMS");
+    std::fs::write(&list, checksums + "\n")?;
+    println!("{packages}\n{manual}\n{}", list.display());
     Ok(())
 }
 

@@ -43,7 +43,7 @@ pub(crate) enum Step {
     LabImages,
     /// One short scenario for each real backend
     Lab,
-    /// The Debian package, made of the tests' build
+    /// The Debian packages and the manual, made of the tests' build
     Package,
 }
 

@@ -52,7 +52,7 @@ enum Task {
     Embedding,
     /// Format and build the web interface; needs Node.js 20. Commit its dist/ folder too
     Web,
-    /// Build a release and its Debian package, and test the package; needs dpkg-dev
+    /// Build a release: Debian packages, the manual and checksums; needs dpkg-dev and mdbook
     Package,
 }
 
