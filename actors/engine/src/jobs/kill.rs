@@ -5,7 +5,8 @@
 //! keeps its locks until the call has ended.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{Direction, StepAction, StepResult};
+use gantry_model::jobs::steps::{Direction, Step, StepAction, StepResult};
+use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::units::Timestamp;
 
@@ -27,9 +28,20 @@ impl JobMachine {
         }
     }
 
-    /// From a step that settles on, there is no way back, and stopping would leave half the work.
+    /// Whether a rollback from step `seq` restores everything. If not, stopping would leave half
+    /// the work, such as an instance with some of its disks.
     pub(super) fn can_kill_at(&self, seq: u32) -> bool {
-        !self.may_fail(seq) && self.steps.iter().all(|record| !record.step.settles)
+        // The steps that fill a new disk need no undo, because the disk is removed.
+        let is_creation =
+            self.op().is_some_and(|request| matches!(request.op, OpCode::InstanceCreate(_)));
+        let is_reversible = |step: &Step| match step.undo {
+            Some(_) => !step.undo_if_canceled,
+            None => is_creation || is_delay(&step.action) || runs_hooks(&step.action),
+        };
+        let mut steps = self.steps.iter().map(|record| &record.step);
+        !self.may_fail(seq)
+            && steps.clone().take(seq as usize).all(is_reversible)
+            && steps.all(|step| !step.settles)
     }
 
     /// Fails a step that has had no effect.
@@ -46,4 +58,8 @@ fn is_delay(action: &StepAction) -> bool {
         StepAction::Call { call, .. } => matches!(**call, NodeCall::NodeDelay(_)),
         _ => false,
     }
+}
+
+fn runs_hooks(action: &StepAction) -> bool {
+    matches!(action, StepAction::Call { call, .. } if matches!(**call, NodeCall::NodeRunHooks(_)))
 }

@@ -318,3 +318,9 @@ fn a_kill_does_not_stop_an_opcode_at_or_after_its_point_of_no_return() {
         assert_eq!(statuses(&kill_during_first_call(steps)), [JobStatus::Success]);
     }
 }
+
+#[test]
+fn a_kill_does_not_stop_an_opcode_after_a_step_without_an_undo() {
+    let steps = [Step { undo: None, ..create(0) }, create(1)];
+    assert_eq!(statuses(&kill_during_first_call(steps)), [JobStatus::Success]);
+}
