@@ -249,9 +249,9 @@ impl Scripts<'_> {
 
     /// Creates the volume, unless an earlier attempt has. Refuses a volume that was there before.
     async fn create(&self) -> Result<(), StorageError> {
-        if self.has(Marker::Created).await? {
+        if self.has(Marker::Claimed).await? {
             if self.find().await?.is_some() {
-                return Ok(());
+                return self.clear(Marker::NotCreated).await;
             }
         } else {
             self.set(Marker::NotCreated).await?;
@@ -259,16 +259,17 @@ impl Scripts<'_> {
             if self.try_attach().await?.is_some() {
                 return Err(StorageError::VolumeExists { provider: self.provider.to_owned() });
             }
-            self.set(Marker::Created).await?;
+            self.set(Marker::Claimed).await?;
         }
-        self.clear(Marker::NotCreated).await?;
-        let created = self.run("create", &[("VOL_SIZE", self.disk.size.0.to_string())]).await;
-        // The cause may be an existing volume that only another node can attach.
-        if created.is_err() {
-            self.set(Marker::NotCreated).await?;
-            self.clear(Marker::Created).await?;
+        match self.run("create", &[("VOL_SIZE", self.disk.size.0.to_string())]).await {
+            Ok(_) => self.clear(Marker::NotCreated).await,
+            // The cause may be an existing volume that only another node can attach.
+            Err(error) => self.clear(Marker::Claimed).await.and(Err(error)),
         }
-        created.map(drop)
+    }
+
+    async fn has_completed_creation(&self) -> Result<bool, StorageError> {
+        Ok(self.has(Marker::Claimed).await? && !self.has(Marker::NotCreated).await?)
     }
 
     /// Runs the `attach` script. Returns `None` if the provider refuses to attach the volume.
@@ -456,7 +457,7 @@ impl Storage for ExtStorage {
             {
                 return Err(error);
             }
-            scripts.clear(Marker::Created).await
+            scripts.clear(Marker::Claimed).await
         })
     }
 
@@ -531,7 +532,7 @@ impl Storage for ExtStorage {
         Box::pin(async move {
             if let DiskIntent::Create(new) = intent
                 && let Ok(scripts) = self.lock_and_load_scripts(&new.disk).await
-                && !scripts.has(Marker::Created).await.unwrap_or(false)
+                && !scripts.has_completed_creation().await.unwrap_or(false)
             {
                 return Recovery::NotStarted;
             }

@@ -12,7 +12,7 @@ use crate::error::StorageError;
 pub(super) enum Marker {
     Attached,
     /// The volume was missing when its creation began, so what exists now belongs to this disk.
-    Created,
+    Claimed,
     /// A creation has begun but has made no volume, so its undo must not remove one.
     NotCreated,
 }
@@ -46,7 +46,7 @@ impl Scripts<'_> {
     ) -> Result<T, StorageError> {
         let suffix = match marker {
             Marker::Attached => "",
-            Marker::Created => ".created",
+            Marker::Claimed => ".claimed",
             Marker::NotCreated => ".not-created",
         };
         let attempt = "update";
