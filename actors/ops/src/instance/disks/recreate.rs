@@ -7,7 +7,7 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::Lookup;
 use gantry_model::config::replicas::ReplicaUpdate;
-use gantry_model::config::{AdminState, Disk, Instance, Node};
+use gantry_model::config::{AdminState, Disk, DiskDamage, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
@@ -24,7 +24,7 @@ use crate::steps::disk_sizes::{reads_as_zeros, with_allocated_sizes};
 use crate::steps::links::RequiredSpace;
 use crate::steps::mirror::{Replicas, check_usable, discard_step};
 use crate::steps::wipe::wipe_disks_steps;
-use crate::steps::{allocator, firmware, guest, links};
+use crate::steps::{allocator, disk_damage, firmware, guest, links};
 use crate::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, node, require_answer,
     wrong_input, wrong_state,
@@ -186,6 +186,20 @@ fn candidate_nodes(
     }
 }
 
+/// Runs the wipes that are left when the disks have been recorded. Until then they count as lost,
+/// so that no guest reads what was on their volumes before.
+fn make_usable_steps(instance: &Instance, disks: Vec<DiskUuid>, mut wipes: Vec<Step>) -> Vec<Step> {
+    if wipes.is_empty() {
+        return Vec::from_iter(disk_damage::clear_step(instance, &disks));
+    }
+    let hint = "the new disks exist; restore a backup, or reinstall with --wipe-all-disks";
+    for wipe in &mut wipes {
+        wipe.failure_hint = Some(hint.to_owned());
+    }
+    wipes.push(disk_damage::record_step(instance.uuid, disks, None));
+    wipes
+}
+
 impl LogicalUnit for InstanceRecreateDisks {
     type Plan = Plan;
 
@@ -328,7 +342,11 @@ impl LogicalUnit for InstanceRecreateDisks {
             selected_disks(self, new).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
         let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, primary.uuid)).collect();
         let wipes = wipe_disks_steps(dirty.iter().cloned(), primary);
-        steps.extend(Replicas::from_volumes(dirty, primary.uuid).wrap_in_promotion(wipes));
+        let mut wipes = Replicas::from_volumes(dirty, primary.uuid).wrap_in_promotion(wipes);
+        // A new primary node may only write to its replicas once the log says that it has them.
+        if new.secondary.is_none() || plan.primary_change.is_none() {
+            steps.append(&mut wipes);
+        }
         let primary = new.primary;
         let secondary = new.secondary;
         let moved = plan.primary_change.map(|(epoch, stopped)| InstanceChange::Move {
@@ -351,6 +369,11 @@ impl LogicalUnit for InstanceRecreateDisks {
             primary,
         );
         deltas.extend(fresh.update_deltas(&ReplicaUpdate::Resolve { keep: primary }));
+        let disks: Vec<_> = selected_disks(self, new).map(|disk| disk.uuid).collect();
+        if !wipes.is_empty() {
+            let damage = Some(DiskDamage::Lost);
+            deltas.push(delta((InstanceChange::DiskDamage { disks: disks.clone(), damage }, None)));
+        }
         let offline = plan.vacated_nodes.iter().filter(|(.., is_offline)| *is_offline);
         let warnings = offline.map(|(_, name, _)| {
             format!(
@@ -364,8 +387,7 @@ impl LogicalUnit for InstanceRecreateDisks {
                 .with_optional_message(warnings)
                 .settles(),
         );
-        let fresh: Vec<_> = selected_disks(self, new).map(|disk| disk.uuid).collect();
-        steps.extend(crate::steps::disk_damage::clear_step(new, &fresh));
+        steps.extend(make_usable_steps(new, disks, wipes));
         // DRBD's metadata may have survived the data.
         for (node, ..) in plan
             .vacated_nodes
