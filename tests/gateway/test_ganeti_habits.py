@@ -123,3 +123,9 @@ class Forthcoming(HabitsTestCase):
         self.commit("nomad")
         self.gantry("instance", "startup", "nomad")
         self.assertEqual(sorted(self.fields("nomad", "pnode,snodes")), ["node1.demo", "node3.demo"])
+
+    def test_it_moves_without_the_disks_that_it_lacks(self):
+        self.add("local", "--forthcoming -t file -s 4M -n node2")
+        self.gantry("instance", "move", "-f", "-n", "node3", "local")
+        self.commit("local")
+        self.assertEqual(self.fields("local", "pnode,disk_template,disk.sizes"), ["node3.demo", "file", "4"])

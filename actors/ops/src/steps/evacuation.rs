@@ -151,12 +151,12 @@ pub(crate) fn plan<'a>(
     }
     let has_local_disks =
         |instance: &&&Instance| instance.disk_template.rules().reach == Reach::Node;
-    reject_stuck(
-        instances
-            .iter()
-            .filter(has_local_disks)
-            .map(|instance| (*instance, "its disks exist only on its node")),
-    )?;
+    reject_stuck(instances.iter().filter(has_local_disks).map(
+        |instance| match instance.forthcoming {
+            Some(_) => (*instance, "it is forthcoming; use `gnt-instance move`"),
+            None => (*instance, "its disks exist only on its node"),
+        },
+    ))?;
     let placements = build_request(iallocator, state, facts, evacuation)?.select_for_all()?;
     reject_stuck(
         instances

@@ -28,6 +28,7 @@ pub(crate) fn check_applicable(op: &OpCode, state: &ClusterState) -> Result<(), 
             | OpCode::InstanceQueryData(_)
             | OpCode::InstanceFailover(_)
             | OpCode::InstanceMigrate(_)
+            | OpCode::InstanceMove(_)
             | OpCode::InstanceReplaceDisks(_)
             | OpCode::InstanceChangeGroup(_)
             | OpCode::TagsSet(_)
