@@ -129,3 +129,9 @@ class Forthcoming(HabitsTestCase):
         self.gantry("instance", "move", "-f", "-n", "node3", "local")
         self.commit("local")
         self.assertEqual(self.fields("local", "pnode,disk_template,disk.sizes"), ["node3.demo", "file", "4"])
+
+    def test_a_start_of_many_instances_skips_it(self):
+        self.add("later", "--forthcoming -t diskless --tags batch")
+        self.add("now", "-t diskless --tags batch")
+        self.gantry("instance", "startup", "--force-multiple", "--tags", "batch")
+        self.assertEqual(self.fields("now", "status") + self.fields("later", "status"), ["running", "ADMIN_down"])

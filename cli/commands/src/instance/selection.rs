@@ -117,12 +117,13 @@ struct Candidate {
     primary: NodeName,
     #[serde(rename = "snodes")]
     secondaries: Vec<NodeName>,
+    forthcoming: Option<bool>,
     tags: Vec<String>,
 }
 
 impl View for Candidate {
     const RESOURCE: Resource = Resource::Instance;
-    const OPTIONAL_FIELDS: &'static [&'static str] = &["start_order", "start_delay"];
+    const OPTIONAL_FIELDS: &'static [&'static str] = &["start_order", "start_delay", "forthcoming"];
 }
 
 #[derive(Deserialize)]
@@ -289,7 +290,7 @@ fn selection_error(error: ClientError, names: &[String]) -> CommandError {
     }
 }
 
-/// Returns all instances that match the predicate, sorted by name.
+/// Returns all instances that match the predicate, sorted by name, except forthcoming ones.
 async fn select_matching(
     ctx: &mut Context<'_>,
     predicate: impl Fn(&Candidate) -> bool,
@@ -301,7 +302,8 @@ async fn select_matching(
         start_order,
         start_delay,
     };
-    Ok(instances.into_iter().filter(predicate).map(target).collect())
+    let existing = instances.into_iter().filter(|instance| instance.forthcoming != Some(true));
+    Ok(existing.filter(predicate).map(target).collect())
 }
 
 async fn select_by_nodes(
