@@ -397,11 +397,11 @@ impl LogicalUnit for InstanceRecreateDisks {
             let remains = old.volumes(*node).into_iter();
             steps.extend(remains.map(|disk| discard_step("the remains of disk", *node, disk)));
         }
-        steps.extend(
-            secondary
-                .iter()
-                .flat_map(|node| Replicas::for_node(new, *node).await_full_sync_steps(new, done)),
-        );
+        // The other disks may still be lost.
+        if let Some(node) = secondary {
+            let volumes = selected_disks(self, new).map(|disk| new.volume(disk, node)).collect();
+            steps.extend(Replicas::from_volumes(volumes, node).await_full_sync_steps(new, done));
+        }
         steps
     }
 }
