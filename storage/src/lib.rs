@@ -58,6 +58,7 @@ pub use contract::{
 };
 pub use diskless::DisklessStorage;
 pub use drbd::DrbdStorage;
+pub use drbd::ganeti::GanetiReplica;
 pub use error::StorageError;
 pub use ext::ExtStorage;
 pub use file::FileStorage;

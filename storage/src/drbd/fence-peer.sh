@@ -6,6 +6,8 @@
 
 directory=/run/gantry-drbd
 resource=${DRBD_RESOURCE:-${2-}}
+# The name of a resource in Ganeti's style is not that of its disk.
+[ ! -f "$directory-owners/$resource" ] || resource=$(cat "$directory-owners/$resource")
 
 if [ "$1" = fence-peer ]; then
   case $resource in ????????-????-????-????-????????????)

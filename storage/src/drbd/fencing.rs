@@ -20,7 +20,7 @@ use nix::libc;
 use super::resource::{
     self, DRBDSETUP, LIST_TIMEOUT, MODULE_DIR, is_drbd9, read_module_file, unusable_error,
 };
-use super::status::{Connection, Status};
+use super::status::{Connection, DiskState, Status};
 use crate::contract::mirror::{ObservedReplica, Suspension};
 use crate::error::StorageError;
 
@@ -78,6 +78,24 @@ fn install_handler(runner: &dyn CommandRunner) -> Result<(), StorageError> {
     })
 }
 
+/// Turns the policy off for all replicas, and restores the helper that the handler has replaced.
+pub(super) async fn uninstall_handler(runner: &dyn CommandRunner) -> Result<(), StorageError> {
+    if read_module_file(runner, HELPER_PARAMETER).as_deref() != Some(HANDLER_PATH) {
+        return Ok(());
+    }
+    for (disk, status) in resource::list_running(runner).await? {
+        if status.is_primary && status.disk != DiskState::Diskless {
+            set_policy(runner, disk, &status, false).await?;
+        }
+    }
+    let path = Path::new(MODULE_DIR).join(HELPER_PARAMETER);
+    fs::write(&path, read_configured_helper(runner)).map_err(|source| StorageError::Io {
+        attempt: "write",
+        path,
+        source,
+    })
+}
+
 pub(super) async fn set_policy(
     runner: &dyn CommandRunner,
     disk: DiskUuid,
@@ -89,9 +107,7 @@ pub(super) async fn set_policy(
     }
     let command = Command::new(DRBDSETUP);
     let command = match (is_drbd9(runner), status.peer_id, status.minor) {
-        (true, Some(peer), _) => {
-            command.args(["net-options", &disk.to_string(), &peer.to_string()])
-        }
+        (true, Some(peer), _) => command.args(["net-options", &status.name, &peer.to_string()]),
         (false, _, Some(minor)) => command.args(["disk-options", &minor.to_string()]),
         _ => return Err(unusable_error(format!("the replica of disk {disk} is not running"))),
     };
@@ -109,8 +125,9 @@ pub(super) async fn observe(
     let mut fenced = BTreeSet::new();
     if is_installed && !running.is_empty() {
         let output = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIMEOUT)).await;
-        fenced =
-            parse_fenced_disks(&output.map_err(|error| unusable_error(error.to_string()))?.text());
+        fenced = parse_fenced_resources(
+            &output.map_err(|error| unusable_error(error.to_string()))?.text(),
+        );
     }
     if !fenced.is_empty() {
         // Someone may have installed a different helper in the meantime.
@@ -128,7 +145,7 @@ pub(super) async fn observe(
             data: status.disk.into(),
             peer_data: is_connected.then(|| status.peer_disk.into()),
             is_primary: status.is_primary,
-            is_fenced: fenced.contains(&disk),
+            is_fenced: fenced.contains(&status.name),
             is_request: !suspensions.is_empty(),
         };
         observed.push(ObservedReplica { status, suspensions });
@@ -168,14 +185,14 @@ pub(super) fn answer_handler(
     send().map_err(|source| StorageError::Io { attempt: "answer", path, source })
 }
 
-/// Finds the disks that have fencing enabled in the output of `drbdsetup show`.
-fn parse_fenced_disks(output: &str) -> BTreeSet<DiskUuid> {
+/// Finds the resources that have fencing enabled in the output of `drbdsetup show`.
+fn parse_fenced_resources(output: &str) -> BTreeSet<String> {
     let mut fenced = BTreeSet::new();
-    let mut disk: Option<DiskUuid> = None;
+    let mut resource = None;
     for line in output.lines() {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
-            ["resource", name, ..] => disk = name.trim_matches('"').parse().ok(),
-            ["fencing", "resource-and-stonith;", ..] => fenced.extend(disk),
+            ["resource", name, ..] => resource = Some(name.trim_matches('"')),
+            ["fencing", "resource-and-stonith;", ..] => fenced.extend(resource.map(str::to_owned)),
             _ => {}
         }
     }

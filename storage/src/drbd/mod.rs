@@ -6,6 +6,8 @@
 //! Gantry uses neither `drbdadm` nor DRBD's configuration files. Each command gets all its options.
 
 mod fencing;
+pub(crate) mod ganeti;
+mod names;
 mod options;
 mod replica;
 mod resource;

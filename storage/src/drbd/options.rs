@@ -41,8 +41,13 @@ pub(super) fn resync_options(link: &DrbdLink) -> Vec<String> {
             format!("--c-min-rate={}", params.c_min_rate),
         ];
     }
-    // DRBD's dynamic resync controller is on by default and would ignore the fixed rate.
-    vec![format!("--resync-rate={}", params.resync_rate), "--c-plan-ahead=0".to_owned()]
+    let mut options = vec![format!("--resync-rate={}", params.resync_rate)];
+    // DRBD's dynamic resync controller is on by default and ignores the fixed rate. Ganeti leaves
+    // it on.
+    if !link.is_ganeti_style() {
+        options.push("--c-plan-ahead=0".to_owned());
+    }
+    options
 }
 
 /// Options for `connect` and `net-options`. Dual-primary mode needs protocol C.
@@ -57,7 +62,7 @@ pub(super) fn net_options(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
     options.extend([
         format!("--protocol={}", protocol.to_text()),
         format!("--allow-two-primaries={}", if two_primaries { "yes" } else { "no" }),
-        "--cram-hmac-alg=sha256".to_owned(),
+        format!("--cram-hmac-alg={}", if link.is_ganeti_style() { "md5" } else { "sha256" }),
         format!("--shared-secret={}", link.shared_secret()),
     ]);
     options

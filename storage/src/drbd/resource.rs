@@ -1,7 +1,7 @@
 //! The commands that manage one DRBD 8.4 or 9 resource. Other modules decide when to run them.
 //!
-//! The resource is named after the disk, so a minor or a port that something else uses is never
-//! mistaken for this disk.
+//! The resource's name [identifies the disk](super::names), so a minor or a port that something
+//! else uses is never mistaken for this disk.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::verify::{Code, HealthCheck, HealthReport, Problem};
 
 use super::fencing::{FENCING_ON, read_configured_helper};
-use super::options;
 use super::status::{NetworkSettings, Status};
+use super::{names, options};
 use crate::error::StorageError;
 use crate::lvm::tools::VolumeName;
 
@@ -28,6 +28,9 @@ pub(super) const MODULE_DIR: &str = "/sys/module/drbd";
 const HELPER: &str = "/bin/true";
 
 const DEFAULT_HELPER: &str = "/sbin/drbdadm";
+
+/// Ganeti uses the first 128 MiB of a metadata volume, and the metadata record that size.
+const GANETI_METADATA_INDEX: &str = "0";
 
 /// DRBD 9 requires a name for each connection.
 const PEER_NAME: &str = "--_name=peer";
@@ -58,7 +61,7 @@ pub(super) struct Resource<'a> {
     pub(super) link: &'a DrbdLink,
     pub(super) data: VolumeName<'a>,
     pub(super) meta: VolumeName<'a>,
-    name: String,
+    pub(super) name: String,
     minor: String,
     /// The DRBD 9 node ids of this replica and its peer.
     node_ids: [&'static str; 2],
@@ -179,14 +182,16 @@ pub(super) async fn list_running(
     }
     let events = Command::new(DRBDSETUP).args(["events2", "all", "--now", "--statistics"]);
     let output = runner.run(events.timeout(LIST_TIMEOUT)).await;
-    Ok(Status::parse_all(&output.map_err(|error| unusable_error(error.to_string()))?.text()))
+    let all = Status::parse_all(&output.map_err(|error| unusable_error(error.to_string()))?.text());
+    let with_owner = |status: Status| Some((names::find_owner(runner, &status.name)?, status));
+    Ok(all.into_iter().filter_map(with_owner).collect())
 }
 
 pub(super) async fn stop_all(runner: &dyn CommandRunner) -> Result<Vec<DiskUuid>, StorageError> {
     let mut stopped = Vec::new();
     let mut failure = None;
-    for (disk, _) in list_running(runner).await? {
-        let down = Command::new(DRBDSETUP).args(["down", &disk.to_string()]);
+    for (disk, status) in list_running(runner).await? {
+        let down = Command::new(DRBDSETUP).args(["down", &status.name]);
         match runner.run(down.timeout(LIST_TIMEOUT)).await {
             Ok(_) => stopped.push(disk),
             Err(error) => failure = Some(unusable_error(error.to_string())),
@@ -210,6 +215,7 @@ impl<'a> Resource<'a> {
         };
         let primary_is_first = link.first.is_none_or(|(_, is_primary)| is_primary);
         let is_first = primary_is_first == (disk.replica == Some(Replica::Primary));
+        let minor = link.minors()[usize::from(disk.replica != Some(Replica::Primary))];
         Ok(Self {
             node_ids: if is_first { ["0", "1"] } else { ["1", "0"] },
             runner,
@@ -217,8 +223,12 @@ impl<'a> Resource<'a> {
             link,
             data: VolumeName { group, volume: name },
             meta: VolumeName { group: meta_group, volume: meta_name },
-            name: disk.uuid.to_string(),
-            minor: link.minor.to_string(),
+            name: if link.is_ganeti_style() {
+                names::ganeti_name(minor)
+            } else {
+                disk.uuid.to_string()
+            },
+            minor: minor.to_string(),
         })
     }
 
@@ -262,8 +272,9 @@ impl<'a> Resource<'a> {
 
     async fn drbdmeta(&self, attempt: &'static str, subcommand: &str) -> Result<(), StorageError> {
         let format = if is_drbd9(self.runner) { "v09" } else { "v08" };
-        let args =
-            ["--force", &self.minor, format, &device_path(self.meta), "flex-external", subcommand];
+        let index =
+            if self.link.is_ganeti_style() { GANETI_METADATA_INDEX } else { "flex-external" };
+        let args = ["--force", &self.minor, format, &device_path(self.meta), index, subcommand];
         let n_peers = Some("1").filter(|_| is_drbd9(self.runner) && subcommand == "create-md");
         self.run(attempt, Command::new(DRBDMETA).args(args).args(n_peers)).await.map(drop)
     }
@@ -315,9 +326,18 @@ impl<'a> Resource<'a> {
         load(self.runner, self.link.usermode_helper.as_deref().unwrap_or(HELPER)).await
     }
 
+    /// Returns `None` if the disk has no resource.
+    pub(super) async fn query_status(&self) -> Result<Option<Status>, StorageError> {
+        if self.owns_name() { self.query_status_by_name().await } else { Ok(None) }
+    }
+
+    fn owns_name(&self) -> bool {
+        names::find_owner(self.runner, &self.name) == Some(self.disk.uuid)
+    }
+
     /// Reads the status without loading the module, which `drbdsetup` would load with the wrong
     /// helper.
-    pub(super) async fn query_status(&self) -> Result<Option<Status>, StorageError> {
+    pub(super) async fn query_status_by_name(&self) -> Result<Option<Status>, StorageError> {
         if !self.runner.has_path(Path::new(MODULE_DIR)) {
             return Ok(None);
         }
@@ -333,7 +353,13 @@ impl<'a> Resource<'a> {
     /// Creates the resource and its minor device if they are missing.
     pub(super) async fn define(&self) -> Result<Status, StorageError> {
         self.load_module().await?;
-        let existing = self.query_status().await?;
+        let existing = self.query_status_by_name().await?;
+        if !self.owns_name() {
+            if existing.is_some() {
+                return Err(self.error("define", format!("something else uses {}", self.name)));
+            }
+            names::set_owner(&self.name, self.disk.uuid)?;
+        }
         if existing.is_none() {
             // Otherwise DRBD 9 promotes a replica whenever a process opens its device.
             let v9_args = [self.node_ids[0], "--auto-promote=no"]
@@ -352,7 +378,7 @@ impl<'a> Resource<'a> {
                 let args = ["new-minor", &self.name, &self.minor, "0"];
                 self.drbdsetup("make the device of", &args, Vec::new()).await?;
             }
-            Some(minor) if minor == self.link.minor => {}
+            Some(minor) if minor.to_string() == self.minor => {}
             Some(other) => {
                 let stderr = format!("it runs as /dev/drbd{other}, not as /dev/drbd{}", self.minor);
                 return Err(self.error("use", stderr));
@@ -371,7 +397,8 @@ impl<'a> Resource<'a> {
         self.drbdmeta("apply the activity log of", "apply-al").await?;
         let data = device_path(self.data);
         let meta = device_path(self.meta);
-        let args = ["attach", &self.minor, &data, &meta, "flexible"];
+        let index = if self.link.is_ganeti_style() { GANETI_METADATA_INDEX } else { "flexible" };
+        let args = ["attach", &self.minor, &data, &meta, index];
         let mut options = self.disk_options();
         options.push(format!("--size={}m", self.disk.size.0));
         match self.drbdsetup("attach", &args, options).await {

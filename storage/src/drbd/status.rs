@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::config::ReplicaProblem;
 use gantry_model::config::disks::DiskProblem;
 use gantry_model::config::replicas::DataState;
-use gantry_model::ids::DiskUuid;
 use gantry_model::units::MiB;
 
 /// A resource that exists in the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Status {
+    pub(super) name: String,
     pub(super) is_primary: bool,
     /// Whether the fencing policy has suspended writes.
     pub(super) is_suspended: bool,
@@ -97,16 +97,16 @@ impl Status {
         exists.then_some(status)
     }
 
-    /// Parses the status of every resource that is named after a disk.
-    pub(super) fn parse_all(events: &str) -> Vec<(DiskUuid, Self)> {
-        let mut lines: BTreeMap<DiskUuid, String> = BTreeMap::new();
+    /// Parses the status of every resource.
+    pub(super) fn parse_all(events: &str) -> Vec<Self> {
+        let mut lines: BTreeMap<&str, String> = BTreeMap::new();
         for line in events.lines() {
-            let name = line.split_whitespace().find_map(|word| word.strip_prefix("name:"));
-            if let Some(disk) = name.and_then(|name| name.parse().ok()) {
-                lines.entry(disk).or_default().extend([line, "\n"]);
+            if let Some(name) = line.split_whitespace().find_map(|word| word.strip_prefix("name:"))
+            {
+                lines.entry(name).or_default().extend([line, "\n"]);
             }
         }
-        lines.into_iter().filter_map(|(disk, text)| Some((disk, Self::parse(&text)?))).collect()
+        lines.values().filter_map(|text| Self::parse(text)).collect()
     }
 
     /// The problem with either replica, as seen from this node.
@@ -124,6 +124,7 @@ impl Status {
 
     fn set_field(&mut self, object: &str, key: &str, value: &str) {
         match (object, key) {
+            ("resource", "name") => value.clone_into(&mut self.name),
             ("resource", "role") => self.is_primary = value == "Primary",
             ("resource", "suspended") => self.is_suspended = value.contains("fencing"),
             ("connection", "peer-node-id") => self.peer_id = value.parse().ok(),
@@ -231,6 +232,7 @@ mod tests {
             peer_disk: DiskState::UpToDate,
             size_kib: 16_384,
             out_of_sync_kib: 4_096,
+            name: "r".to_owned(),
         };
         assert_eq!(Status::parse(events), Some(expected));
         assert_eq!(Status::parse("exists -\n"), None);

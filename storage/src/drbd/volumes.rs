@@ -4,7 +4,7 @@
 //! progress.
 
 use gantry_model::config::Replica;
-use gantry_model::config::disks::{drbd_metadata_size, drbd_size_max};
+use gantry_model::config::disks::{GANETI_METADATA_SIZE, drbd_metadata_size, drbd_size_max};
 use gantry_model::names::InstanceName;
 use gantry_model::units::MiB;
 use uuid::Uuid;
@@ -57,7 +57,11 @@ fn not_found(resource: &Resource<'_>) -> StorageError {
 }
 
 fn check_metadata_size(resource: &Resource<'_>, meta: &LogicalVolume) -> Result<(), StorageError> {
-    let size_max = drbd_size_max(MiB::from_bytes_floor(meta.lv_size));
+    let mut usable = MiB::from_bytes_floor(meta.lv_size);
+    if resource.link.is_ganeti_style() {
+        usable = usable.min(GANETI_METADATA_SIZE);
+    }
+    let size_max = drbd_size_max(usable);
     if resource.disk.size <= size_max {
         Ok(())
     } else {

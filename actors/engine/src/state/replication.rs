@@ -4,6 +4,7 @@
 //! disk's link therefore holds copies of node, group and cluster settings. Applying an entry
 //! refreshes these copies, like an index.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gantry_model::config::Instance;
@@ -31,6 +32,9 @@ impl ClusterState {
                 }
                 _ => Some((instance.primary, true)),
             };
+            if let Some(secondary) = instance.secondary {
+                link.set_nodes([instance.primary, secondary]);
+            }
             link.parameters = defaults.disk_overrides().drbd();
             link.usermode_helper.clone_from(&defaults.cluster.settings.drbd_helper);
         }
@@ -62,6 +66,15 @@ impl ClusterState {
         };
         let changed: Vec<_> = affected.into_iter().filter(has_link).filter_map(refreshed).collect();
         self.instances.extend(changed);
+    }
+
+    /// The ports that no new link may get although they are not reserved, because the minor that
+    /// comes with them belongs to a link in Ganeti's style.
+    pub fn ports_of_ganeti_minors(&self) -> BTreeSet<u16> {
+        let attached = self.instances.values().flat_map(|instance| &instance.disks);
+        let disks = attached.chain(self.detached.values().map(|detached| &detached.disk));
+        let links = disks.filter_map(|disk| disk.location.link());
+        links.filter(|link| link.is_ganeti_style()).flat_map(|link| link.minor_ports()).collect()
     }
 
     /// Reserves ports for an instance. Ports that it already owns are not a conflict. Two

@@ -138,7 +138,9 @@ async fn unseal_private_params(context: &MasterContext, call: &mut NodeCall) -> 
 /// on the cluster key.
 async fn add_link_secrets(context: &MasterContext, call: &mut NodeCall) {
     for location in call.locations_mut() {
-        let Some(link) = location.link_mut() else { continue };
+        let Some(link) = location.link_mut().filter(|link| !link.is_ganeti_style()) else {
+            continue;
+        };
         match DataKeys::derive_link_secret(context, &link.salt).await {
             Ok(secret) => link.secret = Some(secret),
             Err(fault) => tracing::warn!(

@@ -181,14 +181,16 @@ fn describe_disk(
         return info;
     };
     let primary = instance.primary;
-    let minor = link.minor;
-    info["logical_id"] = json!([primary, secondary, link.port, minor, minor, null]);
+    let [primary_minor, secondary_minor] = link.minors();
+    info["logical_id"] =
+        json!([primary, secondary, link.port, primary_minor, secondary_minor, null]);
     info["drbd_info"] = json!({
-        "primary_node": state.name_of_node(primary), "primary_minor": minor,
-        "secondary_node": state.name_of_node(secondary), "secondary_minor": minor,
+        "primary_node": state.name_of_node(primary), "primary_minor": primary_minor,
+        "secondary_node": state.name_of_node(secondary), "secondary_minor": secondary_minor,
         "port": link.port,
     });
-    for (key, node) in [("pstatus", primary), ("sstatus", secondary)] {
+    let sides = [("pstatus", primary, primary_minor), ("sstatus", secondary, secondary_minor)];
+    for (key, node, minor) in sides {
         let replica = replicas.get(&(node, disk.uuid)).filter(|mirror| mirror.role.is_some());
         info[key] = json!(replica.map(|mirror| device_status(disk, minor, mirror)));
     }

@@ -287,7 +287,8 @@ struct PortAllocator {
 impl PortAllocator {
     fn new(draft: &MergePlanner<'_>) -> Self {
         let holdings = &draft.request.inventory;
-        let ours: BTreeSet<u16> = draft.state.network_ports.keys().copied().collect();
+        let mut ours = draft.state.ports_of_ganeti_minors();
+        ours.extend(draft.state.network_ports.keys());
         let mut theirs = BTreeSet::from_iter(holdings.instances.iter().flat_map(Instance::ports));
         theirs.extend(holdings.detached.iter().flat_map(|detached| detached.disk.location.ports()));
         let is_free = |port: &u16| !ours.contains(port) && !theirs.contains(port);
@@ -303,11 +304,14 @@ impl PortAllocator {
     /// metadata stores neither, and the disk is not active.
     fn renumber(&mut self, disk: &mut Disk) {
         if let Some(link) = disk.location.link_mut()
-            && link.ports().any(|port| self.ours.contains(&port))
+            && (link.is_ganeti_style() || link.ports().any(|port| self.ours.contains(&port)))
             && let Some(port) = self.take(PORT_SPARE_LAST)
         {
             link.port = port;
             link.minor = port - PORT_FIRST;
+            for (_, minor) in link.ganeti_minors.iter_mut().flatten() {
+                *minor = link.minor;
+            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Allocates ports, minors and secrets for new DRBD disks, and checks the free space for new disks.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
@@ -41,15 +42,18 @@ pub(crate) fn assign_links(
     let console_port = instance.network_port;
     let spare =
         (PORT_LAST + 1..=PORT_SPARE_LAST).filter(|port| !state.network_ports.contains_key(port));
-    let mut free =
-        find_free_ports(state, facts).chain(spare).filter(|port| Some(*port) != console_port);
+    // Finding them reads all instances, and most have no link to assign.
+    let blocked = LazyCell::new(|| state.ports_of_ganeti_minors());
+    let mut free = find_free_ports(state, facts)
+        .chain(spare)
+        .filter(|port| Some(*port) != console_port && !blocked.contains(port));
     for disk in &mut instance.disks {
         let Some(link) = disk.location.link_mut().filter(|link| link.port == 0) else { continue };
         link.port = free.next().ok_or_else(|| {
             let text = format!("all ports from {PORT_FIRST} to {PORT_SPARE_LAST} are taken");
             Fault::new(FaultCode::InsufficientResources, text)
         })?;
-        if link.salt.0.is_empty() {
+        if link.salt.0.is_empty() || link.is_ganeti_style() {
             link.minor = link.port - PORT_FIRST;
         }
         link.salt =

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Backing, DiskKind, DiskLocation, DiskTemplate, Features, NewDisk, Reach, Rules, plain,
 };
+use crate::ids::NodeUuid;
 use crate::params::{InheritedValue, REDACTED, inherited_params};
 use crate::units::MiB;
 
@@ -135,8 +136,14 @@ pub(crate) const RULES: Rules = Rules {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DrbdLink {
     /// The DRBD minor on both nodes, which never changes. It also reserves the port
-    /// [`PORT_FIRST`] + `minor`, so that one reservation covers both.
+    /// [`PORT_FIRST`] + `minor`, so that one reservation covers both. With `ganeti_minors`, it
+    /// follows the port, and only a node that gets a new replica uses it.
     pub minor: u16,
+    /// Set if the link follows Ganeti's conventions, which a running resource cannot leave: a minor
+    /// for each node, the name `resourceMINOR`, MD5, and `salt` as its secret. The state machine
+    /// keeps the primary node first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ganeti_minors: Option<[(NodeUuid, u16); 2]>,
     /// The TCP port on both nodes; 0 until it is chosen. A new secondary node comes with a new port
     /// and secret, which lock the old one out.
     pub port: u16,
@@ -150,7 +157,7 @@ pub struct DrbdLink {
     /// The node whose replica has DRBD 9 node id 0, and whether it is the primary node. Its peer
     /// has id 1; a new secondary node inherits the id of the old one. The state machine keeps this
     /// up to date.
-    pub first: Option<(crate::ids::NodeUuid, bool)>,
+    pub first: Option<(NodeUuid, bool)>,
     /// The parameters that the cluster or the group sets. The state machine keeps this up to date.
     pub parameters: DrbdOverrides,
     /// The cluster's usermode helper, if it has one. The state machine keeps this up to date.
@@ -176,6 +183,28 @@ impl DrbdLink {
         &self.secret.as_ref().unwrap_or(&self.salt).0
     }
 
+    /// Whether the link follows Ganeti's conventions.
+    pub fn is_ganeti_style(&self) -> bool {
+        self.ganeti_minors.is_some()
+    }
+
+    /// The minors on the primary and the secondary node.
+    pub fn minors(&self) -> [u16; 2] {
+        self.ganeti_minors.map_or([self.minor; 2], |minors| minors.map(|(_, minor)| minor))
+    }
+
+    /// The ports from which a new link would derive one of this link's minors.
+    pub fn minor_ports(&self) -> [u16; 2] {
+        self.minors().map(|minor| PORT_FIRST.saturating_add(minor))
+    }
+
+    /// Records the primary and the secondary node. A node that has a replica keeps its minor.
+    pub fn set_nodes(&mut self, nodes: [NodeUuid; 2]) {
+        let Some(old) = self.ganeti_minors else { return };
+        let find = |node| old.into_iter().find(|(known, _)| *known == node);
+        self.ganeti_minors = Some(nodes.map(|node| find(node).unwrap_or((node, self.minor))));
+    }
+
     /// The ports that the link reserves.
     pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
         let minor_port =
@@ -184,6 +213,9 @@ impl DrbdLink {
         minor_port.into_iter().chain([self.port]).filter(move |_| is_chosen)
     }
 }
+
+/// The size of Ganeti's metadata, whatever the size of the disk or of their volume.
+pub const GANETI_METADATA_SIZE: MiB = MiB(128);
 
 /// Bytes of a disk that one byte of DRBD's bitmap describes.
 const BITMAP_RATIO: u64 = 32_768;
@@ -221,7 +253,7 @@ fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {
         ("META_VG", meta_group.clone()),
         ("META_ID", meta_name.clone()),
         ("PORT", link.port.to_string()),
-        ("MINOR", link.minor.to_string()),
+        ("MINOR", link.minors()[0].to_string()),
     ]
 }
 
@@ -285,5 +317,16 @@ mod tests {
         assert_eq!(ports(0, 0).count(), 0);
         assert_eq!(ports(7, 11_007).collect::<Vec<_>>(), [11_007]);
         assert_eq!(ports(7, 12_000).collect::<Vec<_>>(), [11_007, 12_000]);
+    }
+
+    #[test]
+    fn each_node_keeps_its_minor_and_a_new_one_gets_the_reserved_minor() {
+        let [one, two, three] = [1, 2, 3].map(|id| NodeUuid(uuid::Uuid::from_u128(id)));
+        let ganeti_minors = Some([(one, 0), (two, 5)]);
+        let mut link = DrbdLink { minor: 70, ganeti_minors, ..DrbdLink::default() };
+        link.set_nodes([two, one]);
+        assert_eq!(link.minors(), [5, 0]);
+        link.set_nodes([two, three]);
+        assert_eq!(link.minors(), [5, 70]);
     }
 }

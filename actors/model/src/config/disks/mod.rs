@@ -27,8 +27,8 @@ use serde_json::Value;
 
 pub use self::blockdev::{InvalidDevicePath, check_device_path};
 pub use self::drbd::{
-    DrbdBarriers, DrbdLink, DrbdOverrides, DrbdParams, DrbdProtocol, PORT_FIRST, PORT_LAST,
-    PORT_SPARE_LAST, SharedSecret, drbd_metadata_size, drbd_size_max,
+    DrbdBarriers, DrbdLink, DrbdOverrides, DrbdParams, DrbdProtocol, GANETI_METADATA_SIZE,
+    PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_size, drbd_size_max,
 };
 pub use self::ext::{
     EXT_POOL, ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext_params,
