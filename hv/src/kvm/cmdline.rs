@@ -192,9 +192,11 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
             .arg("-device")
             .arg("virtserialport,bus=serial-bus0.0,chardev=qga0,name=org.qemu.guest_agent.0");
     }
-    // The RNG uses getrandom(2), so an isolated QEMU needs no device file.
-    let address = controller_address(spec, Controller::Rng);
-    command = command.args(["-device", &format!("virtio-rng-pci,id=gantry-rng{address}")]);
+    if !spec.machine.board.follows_ganeti {
+        // The RNG uses getrandom(2), so an isolated QEMU needs no device file.
+        let address = controller_address(spec, Controller::Rng);
+        command = command.args(["-device", &format!("virtio-rng-pci,id=gantry-rng{address}")]);
+    }
     if params.watchdog {
         let address = controller_address(spec, Controller::Watchdog);
         command = command.args(["-device", &format!("i6300esb,id=watchdog0{address}")]);

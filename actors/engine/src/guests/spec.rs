@@ -30,6 +30,7 @@ pub fn build_spec(
     let beparams = instance.beparams.apply_to(&cluster.beparams);
     let hvparams = with_iso_uuids(cluster, cluster.hvparams_of(instance));
     let machine = instance.guest_machine(&hvparams);
+    let cpu_level = if machine.board.follows_ganeti { 0 } else { common_cpu_level(state, node) };
     let from_pool =
         matches!(&hvparams, HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::Pool);
     Ok(GuestSpec {
@@ -48,7 +49,7 @@ pub fn build_spec(
         balloon: None,
         cloud_init: build_cloud_init(cluster, instance)?,
         metadata: build_metadata(state, cluster, instance),
-        cpu_level: common_cpu_level(state, node),
+        cpu_level,
         epoch,
         network_port: instance.network_port,
         tags: instance.tags.clone(),

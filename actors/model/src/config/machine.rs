@@ -111,9 +111,26 @@ pub struct Board {
     /// Whether SPICE's agent uses [`Controller::Serial`] too, as with libvirt.
     #[serde(skip_serializing_if = "is_default")]
     pub has_shared_serial_bus: bool,
+    /// Whether it has only what Ganeti would give it: QEMU's default CPU model, no random number
+    /// generator and no generation id. New disks and NICs get the lowest free slots, and no serial
+    /// numbers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub follows_ganeti: bool,
 }
 
 impl Board {
+    /// The board of a guest that Ganeti starts. QEMU gives the controllers their slots in the order
+    /// of the command line.
+    pub fn for_ganeti() -> Self {
+        Self {
+            usb: Some(UsbModel::Chipset),
+            has_default_devices: true,
+            has_exact_memory: true,
+            follows_ganeti: true,
+            ..Self::default()
+        }
+    }
+
     /// Whether USB devices use the controller of the chipset.
     #[must_use]
     pub fn has_chipset_usb(&self) -> bool {
@@ -342,6 +359,11 @@ impl Devices {
 }
 
 impl Machine {
+    /// The machine of a guest that Ganeti starts, whose disks and NICs are not placed yet.
+    pub fn for_ganeti() -> Self {
+        Self { board: Board::for_ganeti(), ..Self::default() }
+    }
+
     /// A machine with a new identity, whose disks and NICs are not placed yet.
     #[must_use]
     pub fn new(generation: Uuid) -> Self {
@@ -397,7 +419,9 @@ impl Instance {
                 devices.nics.insert(new.uuid, *device);
             }
         }
-        devices.renew_serials();
+        if !self.machine.board.follows_ganeti {
+            devices.renew_serials();
+        }
         Machine { identity: copy.machine.identity, board: self.machine.board.clone(), devices }
     }
 }

@@ -151,7 +151,38 @@ pub(crate) fn device_address(
 
 /// Like [`device_address`], for a controller. Empty if QEMU chooses its slot.
 pub(crate) fn controller_address(spec: &GuestSpec, controller: Controller) -> String {
-    address_properties(placed_machine(spec).board.controllers.get(&controller).copied(), "")
+    let address = match &spec.hvparams {
+        HvParams::Kvm(params) if spec.machine.board.follows_ganeti && !is_q35(params) => {
+            find_ganeti_slot(params, controller)
+        }
+        _ => placed_machine(spec).board.controllers.get(&controller).copied(),
+    };
+    address_properties(address, "")
+}
+
+/// Returns the slot that a controller gets under Ganeti, whose command line has another order than
+/// ours. Controllers that Ganeti lacks come last.
+fn find_ganeti_slot(params: &KvmParams, wanted: Controller) -> Option<PciAddress> {
+    // Several cards cannot share the address, so QEMU has to choose all slots.
+    if devices::n_pci_sound_cards(params) > 1 {
+        return None;
+    }
+    let is_scsi = |kind| !matches!(kind, DiskType::Paravirtual | DiskType::Ide);
+    let controllers = [
+        (Controller::Sound, devices::n_pci_sound_cards(params) == 1),
+        (
+            Controller::Scsi,
+            is_scsi(params.disk_type) || params.cdrom_disk_type.is_some_and(is_scsi),
+        ),
+        (Controller::Balloon, true),
+        (Controller::SpiceSerial, !params.spice_bind.is_empty() && params.spice_use_vdagent),
+        (Controller::Serial, params.use_guest_agent),
+        (Controller::Watchdog, params.watchdog),
+    ];
+    let first_slot = if params.vga == Some(GraphicsCard::None) { 2 } else { 3 };
+    let present = controllers.into_iter().filter(|(_, is_present)| *is_present);
+    let (_, slot) = present.zip(first_slot..).find(|((controller, _), _)| *controller == wanted)?;
+    Some(PciAddress::Slot(slot))
 }
 
 /// Adds the generation id and the devices of the board. Call it before adding any PCI device,
@@ -159,7 +190,9 @@ pub(crate) fn controller_address(spec: &GuestSpec, controller: Controller) -> St
 pub(crate) fn with_board(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let Machine { identity, board, .. } = &plan.spec.machine;
     // The guest finds this device through ACPI.
-    if let Some(generation) = identity.generation.filter(|_| plan.params.acpi) {
+    if let Some(generation) =
+        identity.generation.filter(|_| plan.params.acpi && !board.follows_ganeti)
+    {
         command = command.args(["-device", &format!("vmgenid,id=vmgenid0,guid={generation}")]);
     }
     for (index, bridge) in board.bridges.iter().enumerate() {
@@ -219,7 +252,9 @@ fn with_default_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Command 
     let disks = placed_machine(plan.spec).devices.disks;
     let is_taken = params.disk_type == DiskType::Ide
         && disks.values().any(|disk| disk.attachment.position == DEFAULT_CD_POSITION);
-    if !is_taken && params.cdrom_image_path.is_empty() && params.cdrom2_image_path.is_empty() {
+    // QEMU leaves its default CD drive out if the command line has this device.
+    let has_scsi_hd = params.disk_type == DiskType::ScsiHd;
+    if !is_taken && !has_scsi_hd && params.cdroms().iter().all(|path| path.is_empty()) {
         command = command.args(["-device", "ide-cd,bus=ide.1,unit=0"]);
     }
     if params.floppy_image_path.is_empty() {

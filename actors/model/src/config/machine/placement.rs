@@ -90,19 +90,22 @@ impl Machine {
         if needs_fixed_controllers(&self.board, kept) {
             place_controllers(&mut self.board, &mut pci);
         }
+        let follows_ganeti = self.board.follows_ganeti;
         for (id, mut attachment) in disks.iter().zip(new_disks) {
             if buses.has_pci_disks && attachment.pci.is_none() {
-                attachment.pci = pci.claim_free(usual_disk_slot(buses, attachment.position));
+                let usual = usual_disk_slot(buses, attachment.position);
+                attachment.pci = pci.claim_free(usual.filter(|_| !follows_ganeti));
             }
             let device = old.disks.get(id).cloned().unwrap_or_else(|| DiskDevice {
-                serial: Some(DeviceLabel::for_disk(*id)),
+                serial: (!follows_ganeti).then(|| DeviceLabel::for_disk(*id)),
                 ..DiskDevice::default()
             });
             self.devices.disks.insert(*id, DiskDevice { attachment, ..device });
         }
         for (id, mut attachment) in nics.iter().zip(new_nics) {
             if buses.has_pci_nics && attachment.pci.is_none() {
-                attachment.pci = pci.claim_free(usual_nic_slot(attachment.position));
+                let usual = usual_nic_slot(attachment.position);
+                attachment.pci = pci.claim_free(usual.filter(|_| !follows_ganeti));
             }
             let device = old.nics.get(id).copied().unwrap_or_default();
             self.devices.nics.insert(*id, NicDevice { attachment, ..device });
