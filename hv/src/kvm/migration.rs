@@ -109,7 +109,7 @@ impl KvmHypervisor {
         let version = format!("{major}.{minor}.{micro}");
         // The disks may get other indexes on the target, and must stay in their slots.
         let spec = with_fixed_positions(&attached.record().spec);
-        let non_live_reason = find_non_live_reason(&attached.record())?.map(str::to_owned);
+        let non_live_reason = find_non_live_reason(attached).await?.map(str::to_owned);
         let compatible_versions = compatible_versions(&version);
         let machine = machine.map(str::to_owned);
         let Some(mut report) = self.query_report(attached).await? else { return Ok(None) };
@@ -264,7 +264,7 @@ impl KvmHypervisor {
         )
         .await?;
         if migration.live {
-            check_live_migration_safe(attached)?;
+            check_live_migration_safe(attached).await?;
         }
         if !migration.with_disks {
             // A job that lost contact with this node may have left mirror jobs behind.
