@@ -44,6 +44,8 @@ pub enum ConfigDelta {
         expected: Revision,
         epochs: Vec<(InstanceUuid, RunEpoch)>,
     },
+    /// The adoption of a Ganeti cluster advances.
+    Adoption(crate::config::adoption::AdoptionChange),
     /// A node is added. Refused if its name or id exists.
     NodeAdd(Box<Node>),
     /// A node is removed. Refused while an instance uses it.

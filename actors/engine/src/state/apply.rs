@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_model::config::adoption::AdoptionPhase;
 use gantry_model::config::trust::SealedSecret;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, MasterTerm, NodeUuid, Revision};
@@ -147,6 +148,10 @@ impl ClusterState {
     pub(super) fn check_active(&self) -> Result<(), Fault> {
         if self.destroyed {
             return Err(Fault::new(FaultCode::WrongState, "the cluster has been destroyed"));
+        }
+        if self.adoption_phase() == Some(AdoptionPhase::HandedBack) {
+            let text = "the cluster is going back to Ganeti; `gantry adopt hand-back` continues";
+            return Err(Fault::new(FaultCode::WrongState, text));
         }
         if let Some(successor) = &self.successor {
             let text = format!("this cluster has been merged into cluster {}", successor.name);

@@ -23,10 +23,12 @@ impl ClusterState {
         at: Timestamp,
     ) -> Result<(), Fault> {
         self.check_active()?;
+        self.check_deltas_for_ganeti(deltas)?;
         let mut changed = self.clone();
         for delta in deltas {
             changed.apply_delta(delta, at)?;
             changed.refresh_links_after(delta);
+            changed.track_owner(delta);
         }
         for delta in deltas {
             changed.check_inserted_isos(self, delta)?;
@@ -43,6 +45,7 @@ impl ClusterState {
             ConfigDelta::ClusterHandOver { successor, expected, epochs } => {
                 self.merge_into(successor, *expected, epochs)
             }
+            ConfigDelta::Adoption(change) => self.change_adoption(change),
             ConfigDelta::NodeAdd(node) => self.add_node(node),
             ConfigDelta::NodeRemove { node } => self.remove_node(*node),
             ConfigDelta::NodeChange { node, expected, change } => {

@@ -10,6 +10,7 @@
 //! the nodes) is kept elsewhere.
 
 mod accounts;
+mod adoption;
 mod apply;
 mod command;
 mod config;
@@ -63,6 +64,7 @@ pub use fencing::{
 pub use find::not_known_fault;
 pub(crate) use find::{does_not_exist_fault, not_found_fault};
 use gantry_model::accounts::Accounts;
+use gantry_model::config::adoption::{Adoption, AdoptionPhase};
 use gantry_model::config::backups::Repository;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::replicas::ReplicaSet;
@@ -147,6 +149,9 @@ pub struct ClusterState {
     pub destroyed: bool,
     /// The cluster that this one was merged into. Once set, no new jobs or changes are accepted.
     pub successor: Option<Successor>,
+    /// Set while the cluster can be handed back to Ganeti.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adoption: Option<Arc<Adoption>>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<GroupUuid, NodeGroup>"))]
     pub groups: OrdMap<GroupUuid, Arc<NodeGroup>>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<NodeUuid, Node>"))]
@@ -248,10 +253,12 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// Whether the cluster was destroyed or merged into another cluster.
+    /// Whether the cluster was destroyed, merged into another cluster or handed back to Ganeti.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.destroyed || self.successor.is_some()
+        self.destroyed
+            || self.successor.is_some()
+            || self.adoption_phase() == Some(AdoptionPhase::HandedBack)
     }
 
     /// The last state change of an instance's guest, if the guest was ever observed.

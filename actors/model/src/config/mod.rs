@@ -1,6 +1,7 @@
 //! The objects of the cluster configuration.
 
 mod addresses;
+pub mod adoption;
 pub mod backups;
 pub mod cloud_init;
 mod cluster;
