@@ -12,6 +12,7 @@
 pub(crate) mod capabilities;
 pub(crate) mod epoch;
 pub(crate) mod fleecing;
+pub(crate) mod handover;
 pub(crate) mod live_copy;
 pub(crate) mod migration;
 pub(crate) mod overlays;

@@ -22,6 +22,7 @@ pub mod container;
 mod contract;
 mod error;
 pub mod fake;
+pub mod ganeti;
 pub mod kvm;
 mod managed;
 mod nic;
@@ -40,6 +41,7 @@ pub use contract::capabilities::{
 };
 pub use contract::epoch::{outcome_for_other_epoch, outcome_without_guest, unknown_outcome};
 pub use contract::fleecing::{Fleecing, FleecingDisk, FleecingExports, FleecingRequest};
+pub use contract::handover::{HandedOver, Handover};
 pub use contract::live_copy::{CopyTarget, DiskCopy, Freeze, LiveCopy, Quiesce, QuiesceReason};
 pub use contract::migration::{
     DirectSwitchover, Endpoint, LiveMigration, MigrationChannel, MigrationIntent,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gantry_host::{Pool, RealRunner};
 use gantry_hv::fake::FakeHypervisor;
+use gantry_hv::ganeti::{GanetiHost, WithGanetiGuests};
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
 use gantry_hv::{Hypervisor, HypervisorRegistry, ManagedConfig, container, xen};
 use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXTSTORAGE_SEARCH_PATH};
@@ -41,6 +42,12 @@ pub fn build_hypervisor_registry(
     // The first hypervisor reports the node's resources, and dom0's kernel sees only dom0's.
     if !gantry_host::is_xen_dom0(&RealRunner) {
         hypervisors.rotate_left(2);
+    }
+    let ganeti = GanetiHost::new(state_dir.path());
+    if ganeti.is_adopted() {
+        for hypervisor in &mut hypervisors {
+            *hypervisor = Arc::new(WithGanetiGuests::new(hypervisor.clone(), ganeti.clone()));
+        }
     }
     Ok(hypervisors.into_iter().fold(HypervisorRegistry::new(), HypervisorRegistry::with))
 }

@@ -24,6 +24,8 @@ use crate::error::HvError;
 pub struct Capabilities<'a> {
     /// Guests have a serial console.
     pub console: Option<&'a dyn SerialConsole>,
+    /// A running guest can be taken over from Ganeti, and given back.
+    pub handover: Option<&'a dyn crate::Handover>,
     /// A guest can be reset.
     pub reset: Option<&'a dyn Reset>,
     /// A guest can be started paused.
