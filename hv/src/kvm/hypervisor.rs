@@ -25,6 +25,7 @@ use crate::contract::{
     Started, StoppedBy,
 };
 use crate::error::{HvError, io_error};
+use crate::ganeti::GanetiHost;
 use crate::kvm::lifecycle::probe::{AcceleratorChoice, ProbeResult, Program, probe, query_version};
 use crate::kvm::lifecycle::records::ResetRecord;
 use crate::kvm::lifecycle::taps;
@@ -73,6 +74,8 @@ pub struct KvmConfig {
     /// A script that connects NICs and gets Ganeti's environment. Without one, Gantry connects the
     /// NICs itself.
     pub network_script: Option<PathBuf>,
+    /// Where guests come from, and go back to, during the adoption of a Ganeti cluster.
+    pub ganeti: GanetiHost,
 }
 
 impl KvmConfig {
@@ -82,6 +85,7 @@ impl KvmConfig {
         Self {
             programs: PathList::new(base.join(PROGRAMS_FILE)),
             images: ImagePaths::for_node(&base),
+            ganeti: GanetiHost::new(&base),
             base,
             accelerator: AcceleratorChoice::Probe,
             scopes: GuestScopes::detect(),
@@ -515,6 +519,7 @@ impl Hypervisor for KvmHypervisor {
     fn capabilities(&self) -> Capabilities<'_> {
         Capabilities {
             console: Some(self),
+            handover: Some(self),
             reset: Some(self),
             pause: Some(self),
             balloon: Some(self),

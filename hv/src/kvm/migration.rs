@@ -22,6 +22,7 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::lifecycle::taps::Routes;
 use super::qmp::block::BlockdevSetActive;
 use super::qmp::machine::{Cont, QomGet, QueryStatus, QueryVersion, RunState, Stop, VersionTriple};
 use super::qmp::migration::{
@@ -131,7 +132,12 @@ impl KvmHypervisor {
         }))
     }
 
-    async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
+    pub(super) async fn accept_guest(
+        &self,
+        spec: &GuestSpec,
+        disks: &[Device],
+        routes: Routes,
+    ) -> Result<Endpoint, HvError> {
         let prepared = self.prepare(spec, disks).await?;
         let dir = self.run_dir(spec.instance);
         let instance = spec.instance;
@@ -155,7 +161,7 @@ impl KvmHypervisor {
         }
         self.reject_stale_epoch(&dir, spec).await?;
         let record = GuestRecord { incoming: true, ..prepared.record(spec) };
-        let launched = self.launch(&dir, &record, prepared.host_resources()).await;
+        let launched = self.launch(&dir, &record, prepared.host_resources(routes)).await;
         let ready = match launched {
             Ok(attached) => {
                 let attached = &*slot.insert(attached);
@@ -692,7 +698,7 @@ impl LiveMigration for KvmHypervisor {
         spec: &'a GuestSpec,
         disks: &'a [Device],
     ) -> BoxFuture<'a, Result<Endpoint, HvError>> {
-        Box::pin(self.accept_guest(spec, disks))
+        Box::pin(self.accept_guest(spec, disks, Routes::AtLaunch))
     }
 
     fn migrate<'a>(

@@ -13,6 +13,7 @@
 mod agent;
 pub(crate) mod block;
 mod cmdline;
+mod handover;
 mod hypervisor;
 pub(crate) mod lifecycle;
 mod migration;

@@ -7,6 +7,7 @@
 pub(crate) mod block;
 pub(crate) mod blockdev;
 mod command;
+pub(crate) mod hardware;
 pub(crate) mod machine;
 pub(crate) mod medium;
 pub(crate) mod migration;

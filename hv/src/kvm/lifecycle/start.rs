@@ -10,6 +10,7 @@ use gantry_model::params::{KvmFlag, KvmParams, SecurityModel};
 use tokio::net::UnixStream;
 use uuid::Uuid;
 
+use super::taps::Routes;
 use crate::contract::{Device, Started};
 use crate::error::{HvError, io_error};
 use crate::kvm::cmdline::cpu::NO_HYPERV_NOTE;
@@ -59,7 +60,10 @@ impl KvmHypervisor {
             let prepare = move |_: &RunDir| prepare_store(&spec, kvm_params(&spec)?, &disks);
             record.notes.extend(self.in_run_dir(&dir, prepare).await?);
         }
-        let error = match self.launch(&dir, &record, prepared.host_resources()).await {
+        let error = match self
+            .launch(&dir, &record, prepared.host_resources(Routes::AtLaunch))
+            .await
+        {
             Ok(attached) => match self.begin_execution(&dir, slot.insert(attached), paused).await {
                 Ok(started) => return Ok(started),
                 Err(error) => error,
@@ -200,14 +204,14 @@ impl KvmHypervisor {
         record: &GuestRecord,
         resources: HostResources<'_>,
     ) -> Result<AttachedGuest, HvError> {
-        let HostResources { disks, netdevs, display, run_as } = resources;
+        let HostResources { disks, netdevs, display, run_as, routes } = resources;
         let spec = &record.spec;
         let params = &self.with_iso_paths(&record.qemu_params()?)?;
         let to_write = record.clone();
         self.in_run_dir(dir, move |dir| dir.begin_start(&to_write)).await?;
 
         super::display::check_port_is_free(spec, display)?;
-        self.nic_setup().create_taps(record, params, netdevs).await?;
+        self.nic_setup().create_taps(record, params, netdevs, routes).await?;
         self.start_tpm(dir, record, disks).await?;
         let accelerator = record.accelerator;
         let plan = LaunchPlan { spec, params, disks, netdevs, display, dir, accelerator };
@@ -385,12 +389,13 @@ impl PreparedStart {
         }
     }
 
-    pub(crate) fn host_resources(&self) -> HostResources<'_> {
+    pub(crate) fn host_resources(&self, routes: Routes) -> HostResources<'_> {
         HostResources {
             disks: &self.disks,
             netdevs: &self.preflight.nic_plan.backends,
             display: &self.preflight.display,
             run_as: &self.run_as.options,
+            routes,
         }
     }
 }
@@ -403,6 +408,7 @@ pub(crate) struct HostResources<'a> {
     display: &'a Display,
     /// QEMU's options for dropping privileges.
     run_as: &'a [String],
+    routes: Routes,
 }
 
 /// Chooses the accelerator from the guest's `kvm_flag` and the result of the probe.

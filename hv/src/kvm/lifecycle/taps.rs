@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::net::netlink::Netlink;
 use gantry_host::{Command, check_tap_support, may_execute};
-use gantry_model::config::{Nic, RateLimits};
+use gantry_model::config::{Nic, NicMode, RateLimits};
 use gantry_model::params::{KvmParams, NicType};
 use gantry_wire::ErrorChain;
 
@@ -28,6 +28,14 @@ pub const NETWORK_SCRIPTS: [&str; 2] = ["/etc/gantry/kvm-vif-bridge", "/etc/gane
 
 /// The kernel device that accelerates virtio NICs.
 const VHOST_DEVICE: &str = "/dev/vhost-net";
+
+/// When the routed NICs of a new QEMU are connected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Routes {
+    AtLaunch,
+    /// By the caller, because another process on this node still needs the routes.
+    Deferred,
+}
 
 /// How the NICs of a guest will be connected when it starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,9 +109,15 @@ impl NicSetup<'_> {
         guest: &GuestRecord,
         params: &KvmParams,
         backends: &[NetdevBackend],
+        routes: Routes,
     ) -> Result<(), HvError> {
         for (nic_idx, (nic, backend)) in guest.spec.nics.iter().zip(backends).enumerate() {
-            self.create_tap(guest, params, nic_idx, nic, *backend).await?;
+            if routes == Routes::Deferred && nic.nicparams.mode == Some(NicMode::Routed) {
+                self.remove_tap(nic).await?;
+                self.add_tuntap(nic, params, guest.isolation.user()).await?;
+            } else {
+                self.create_tap(guest, params, nic_idx, nic, *backend).await?;
+            }
         }
         Ok(())
     }

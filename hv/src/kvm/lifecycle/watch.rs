@@ -305,7 +305,7 @@ impl AttachedGuest {
         self.shared.record().report(self.shared.process.pid, state)
     }
 
-    fn monitor(&self) -> Result<QmpClient, QmpError> {
+    pub(crate) fn monitor(&self) -> Result<QmpClient, QmpError> {
         let monitor = self.shared.monitor.lock();
         let unconnected = || QmpError::Closed { reason: "not connected now".into() };
         monitor.clone().ok_or_else(unconnected)

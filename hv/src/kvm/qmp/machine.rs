@@ -213,6 +213,7 @@ pub(crate) struct BalloonInfo {
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct CpuInfoFast {
     pub(crate) cpu_index: usize,
+    pub(crate) qom_path: String,
     pub(crate) thread_id: u32,
 }
 

@@ -70,7 +70,7 @@ pub(crate) struct CapabilityStatus {
     pub(crate) state: bool,
 }
 
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Capability {
     AutoConverge,
@@ -88,6 +88,9 @@ pub(crate) struct MigrationInfo {
     #[serde(default)]
     pub(crate) status: MigrationStatus,
     pub(crate) error_desc: Option<String>,
+    /// For how many milliseconds the source of a completed migration has paused the guest.
+    #[serde(default)]
+    pub(crate) downtime: u64,
     /// Present only on the source, once it has begun to send.
     #[serde(default)]
     pub(crate) ram: MigrationStats,
