@@ -23,6 +23,9 @@ impl ClusterState {
             NodeCall::InstanceAccept(accept) => {
                 self.change_grants(accept.spec.instance, |grants| grants.record_spec(&accept.spec));
             }
+            NodeCall::InstanceChangeOwner(call) => {
+                self.change_grants(call.spec.instance, |grants| grants.record_spec(&call.spec));
+            }
             NodeCall::InstanceHotplug(plug) => {
                 self.change_grants(plug.instance, |grants| grants.record_hotplug(&plug.change));
             }

@@ -307,6 +307,7 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceStop(stop) => stop.hypervisor,
             NodeCall::InstanceReboot(reboot) => reboot.hypervisor,
             NodeCall::InstanceAccept(accept) => accept.spec.hvparams.kind(),
+            NodeCall::InstanceChangeOwner(change) => change.spec.hvparams.kind(),
             NodeCall::InstanceDiscard(discard) => discard.hypervisor,
             NodeCall::InstanceMigrate(migrate) => migrate.hypervisor,
             NodeCall::InstanceResizeDisk(resize) => resize.hypervisor,

@@ -7,7 +7,7 @@ use gantry_model::fault_injection::Guard;
 use gantry_model::ids::{JobAttempt, JobId, MasterTerm, Revision, RunEpoch};
 use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::messages::CallNode;
-use gantry_model::rpc::calls::{InstanceAccept, InstanceStart, NodeCall};
+use gantry_model::rpc::calls::{InstanceAccept, InstanceChangeOwner, InstanceStart, NodeCall};
 use gantry_model::units::Timestamp;
 use redb::ReadableTable;
 
@@ -134,6 +134,7 @@ pub(super) fn begin(
 /// with the intent.
 fn claim_epoch(tables: &mut Tables<'_>, call: &NodeCall, now: Timestamp) -> Result<(), RuleError> {
     let (NodeCall::InstanceStart(InstanceStart { spec, .. })
+    | NodeCall::InstanceChangeOwner(InstanceChangeOwner { spec, .. })
     | NodeCall::InstanceAccept(InstanceAccept { spec, .. })) = call
     else {
         return Ok(());

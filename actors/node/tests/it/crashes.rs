@@ -103,6 +103,8 @@ async fn prepare(fixture: &Fixture, call: &NodeCall) {
         | NodeCall::InstanceAwaitBoot(_) => {
             node.call_ok(&message(0, start(1))).await;
         }
+        // Only QEMU can change its owner; `kvm_handover` in gantry-hv interrupts that.
+        NodeCall::InstanceChangeOwner(_) => {}
         NodeCall::InstanceDiscard(_) => {
             let accept = InstanceAccept {
                 spec: spec(2),
@@ -203,7 +205,9 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
         NodeCall::InstanceAccept(_) => {
             assert_eq!(list_guest_locations(fixture).await, [("node1", false)]);
         }
-        NodeCall::InstanceDiscard(_) => assert!(list_guest_locations(fixture).await.is_empty()),
+        NodeCall::InstanceDiscard(_) | NodeCall::InstanceChangeOwner(_) => {
+            assert!(list_guest_locations(fixture).await.is_empty());
+        }
         NodeCall::InstanceMigrate(_) => {
             assert_eq!(list_guest_locations(fixture).await, [("node1", false), ("node2", false)]);
         }
@@ -399,6 +403,7 @@ crash_tests! {
     instance_stop = "instance.stop";
     instance_reboot = "instance.reboot";
     instance_accept = "instance.accept";
+    instance_change_owner = "instance.change-owner";
     instance_discard = "instance.discard";
     instance_migrate = "instance.migrate";
     instance_resize_disk = "instance.resize-disk";

@@ -1,5 +1,6 @@
 //! One example of each node call.
 
+use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::drills::BootSign;
 use gantry_model::config::{MirrorRole, Volume};
 use gantry_model::hooks::HookPhase;
@@ -76,6 +77,7 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
         reboot().into(),
         InstanceAccept { spec: spec(2), from: NODE, with_disks: false, direct_switchover: true }
             .into(),
+        InstanceChangeOwner { spec: spec(1), owner: GuestOwner::Gantry }.into(),
         InstanceDiscard { instance: WEB1, hypervisor, epoch: RunEpoch(2), disks: Vec::new() }
             .into(),
         migrate().into(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::config::adoption::GuestOwner;
 use crate::config::machine::{DiskDevice, NicDevice};
 use crate::config::{GuestSpec, Nic, Volume};
 use crate::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
@@ -60,6 +61,16 @@ pub struct InstanceAccept {
     /// Whether the guest may resume as soon as that node signals that it has stopped its own. Only
     /// an [`InstanceDiscard`] takes this permission back.
     pub direct_switchover: bool,
+}
+
+/// Moves a running guest between Ganeti's hypervisor process and Gantry's, on its node. Succeeds if
+/// there is no guest. Answers with a reason if the guest can only change its owner by a restart.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct InstanceChangeOwner {
+    /// The configured guest, with the epoch that is running.
+    pub spec: GuestSpec,
+    pub owner: GuestOwner,
 }
 
 /// Removes an incoming guest unless it may have executed. Success proves that the guest of this

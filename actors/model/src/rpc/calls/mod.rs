@@ -39,9 +39,9 @@ use gantry_wire::ActorPath;
 pub use hooks::NodeRunHooks;
 pub use images::{ImageAction, ImageAnswer, NodeImage};
 pub use instance::{
-    Hotplug, InstanceAccept, InstanceDiscard, InstanceHotplug, InstanceMigrate, InstanceReboot,
-    InstanceResizeDisk, InstanceResume, InstanceStart, InstanceStop, MigrationInProgress,
-    MigrationLimits, MigrationStage,
+    Hotplug, InstanceAccept, InstanceChangeOwner, InstanceDiscard, InstanceHotplug,
+    InstanceMigrate, InstanceReboot, InstanceResizeDisk, InstanceResume, InstanceStart,
+    InstanceStop, MigrationInProgress, MigrationLimits, MigrationStage,
 };
 pub use node::{
     DelaySocket, NodeDelay, NodeLeave, NodePowerCycle, NodeRenewCertificate, NodeRunRestricted,
@@ -221,6 +221,9 @@ node_calls! {
     InstanceReboot = "instance.reboot", Normal, |call| Instance(call.instance);
     /// Prepares an incoming migration.
     InstanceAccept = "instance.accept", Normal, |call| Instance(call.spec.instance);
+    /// Takes a running guest over from Ganeti, or gives it back.
+    InstanceChangeOwner = "instance.change-owner", Long, |call| Instance(call.spec.instance)
+        => NeedsRestart(String);
     /// Removes an incoming guest that has never executed.
     InstanceDiscard = "instance.discard", Normal, |call| Instance(call.instance);
     /// Migrates a running guest to another node.
@@ -369,6 +372,8 @@ pub enum CallAnswer {
     Captured(CaptureMode),
     /// The path of a disk that was activated.
     Device(String),
+    /// Why a guest cannot change its owner while it runs.
+    NeedsRestart(String),
     /// A migration is still under way.
     Sending(MigrationInProgress),
     /// After a switch to post-copy: whether the guest still needs its old node.

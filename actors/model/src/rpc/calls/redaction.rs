@@ -85,6 +85,7 @@ impl NodeCall {
     fn metadata_private_mut(&mut self) -> Option<&mut PrivateParams> {
         match self {
             Self::InstanceStart(super::InstanceStart { spec, .. })
+            | Self::InstanceChangeOwner(super::InstanceChangeOwner { spec, .. })
             | Self::InstanceAccept(super::InstanceAccept { spec, .. }) => {
                 Some(&mut spec.metadata.as_mut()?.private)
             }
@@ -123,6 +124,7 @@ impl NodeCall {
             Self::InstanceResizeDisk(call) => vec![&mut call.disk],
             Self::InstanceStart(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
+            Self::InstanceChangeOwner(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceDiscard(call) => call.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
