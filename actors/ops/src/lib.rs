@@ -8,6 +8,7 @@
 //! To add an opcode, add a line to the opcode table. This crate then fails to build until the
 //! opcode implements [`LogicalUnit`].
 
+mod adoption;
 mod backup;
 mod cluster;
 mod firewall;
@@ -188,6 +189,7 @@ pub fn stops_guest(op: &OpCode) -> Option<(&InstanceName, Millis)> {
 /// The unit's fault, or `InternalError` if it panics.
 pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     instance::create::forthcoming::check_applicable(op, state)?;
+    adoption::check_applicable(op, state)?;
     let call = || {
         on_opcode!(op, unit => {
             let mut queries = unit.facts(state)?;
@@ -226,6 +228,7 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
         })
     };
     let plan = catch_unit_panic(op, "check", decide)?;
+    adoption::check_plan(op, &plan, state)?;
     Ok(PlanRecord { claims: projects::plan_claims(op, &plan, state, facts.now)?, ..plan })
 }
 

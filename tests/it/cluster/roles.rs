@@ -467,6 +467,7 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("EXT_STORAGE_DIAGNOSE", json!({ "output_fields": ["name"] })),
         ("INSTANCE_RELOCATE", json!({ "instance_name": "web1", "pnode": node, "snode": node })),
         ("INSTANCE_RESOLVE_SPLIT_BRAIN", json!({ "instance_name": "web1", "keep_node": node })),
+        ("INSTANCE_HAND_OVER", json!({ "instance_name": "web1" })),
         ("INSTANCE_CLONE", json!({ "instance_name": "web1", "new_name": "web9" })),
         ("INSTANCE_TAKE_SNAPSHOT", json!({ "instance_name": "web1" })),
         ("INSTANCE_REVERT_SNAPSHOT", json!({ "instance_name": "web1", "snapshot_name": "a" })),

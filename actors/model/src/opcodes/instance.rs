@@ -23,6 +23,16 @@ pub const HELPER_STARTUP_TIMEOUT: Seconds = Seconds(Millis(300_000));
 pub const HELPER_SHUTDOWN_TIMEOUT: Seconds = Seconds(Millis(7_200_000));
 
 opcode! {
+    /// Takes an instance over from Ganeti, or gives it back, without stopping its guest. The result
+    /// says why that needs a restart, if it does. Not in Ganeti.
+    InstanceHandOver(instance_name) {
+        instance_name: InstanceName as Existing,
+        /// Whether Ganeti gets the instance.
+        to_ganeti: bool = false,
+    }
+}
+
+opcode! {
     /// Creates an instance.
     InstanceCreate(instance_name) {
         /// Must not be in use.

@@ -62,9 +62,9 @@ pub use group::{
 pub use image::{ImageAdd, ImageCapture, ImageCopy, ImageRemove};
 pub use instance::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceChangeGroup, InstanceCreate,
-    InstanceFailover, InstanceGrowDisk, InstanceMigrate, InstanceMultiAlloc, InstanceReboot,
-    InstanceReinstall, InstanceRemove, InstanceRename, InstanceSetParams, InstanceShutdown,
-    InstanceStartup, RebootType, SHUTDOWN_TIMEOUT,
+    InstanceFailover, InstanceGrowDisk, InstanceHandOver, InstanceMigrate, InstanceMultiAlloc,
+    InstanceReboot, InstanceReinstall, InstanceRemove, InstanceRename, InstanceSetParams,
+    InstanceShutdown, InstanceStartup, RebootType, SHUTDOWN_TIMEOUT,
 };
 pub use network::{
     NetworkAdd, NetworkConnect, NetworkDisconnect, NetworkRemove, NetworkRename, NetworkSetParams,
@@ -362,6 +362,8 @@ opcodes! {
         -> Vec<ParameterChange>;
     /// Renames an instance.
     InstanceRename = "OP_INSTANCE_RENAME", "instance/rename" -> InstanceName;
+    /// Takes an instance over from Ganeti, or gives it back.
+    InstanceHandOver = "OP_INSTANCE_HAND_OVER", "instance/hand_over" -> Option<String>;
     /// Moves an instance to another node group.
     InstanceChangeGroup = "OP_INSTANCE_CHANGE_GROUP", "instance/change_group" -> SubmittedJobs;
     /// Removes an instance with its disks.

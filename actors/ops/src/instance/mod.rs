@@ -7,6 +7,7 @@ mod console;
 pub(crate) mod create;
 pub(crate) mod disks;
 mod failover;
+mod hand_over;
 #[cfg(test)]
 mod hint_tests;
 mod info;

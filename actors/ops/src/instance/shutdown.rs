@@ -2,6 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
@@ -24,6 +25,8 @@ pub struct Plan {
     offline: bool,
     /// The instance's guests on nodes other than the primary.
     strays: Vec<StrayGuest>,
+    /// Whether the guest may be one that Ganeti has started.
+    is_with_ganeti: bool,
 }
 
 impl LogicalUnit for InstanceShutdown {
@@ -57,7 +60,8 @@ impl LogicalUnit for InstanceShutdown {
             guest::primary(state, instance)?;
         }
         let strays = guest::find_stray_guests(state, facts, instance);
-        Ok(Plan { instance: instance.as_ref().clone(), offline, strays })
+        let is_with_ganeti = state.is_with_ganeti(instance.uuid);
+        Ok(Plan { instance: instance.as_ref().clone(), offline, strays, is_with_ganeti })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -82,6 +86,9 @@ impl LogicalUnit for InstanceShutdown {
         }
         let stop = |stray| guest::stop_stray_step(&plan.instance, stray, self.timeout.0);
         steps.extend(plan.strays.iter().map(stop));
+        if plan.is_with_ganeti && !plan.offline {
+            steps.push(crate::adoption::owner_step(plan.instance.uuid, GuestOwner::Gantry));
+        }
         steps
     }
 }

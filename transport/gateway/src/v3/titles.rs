@@ -49,6 +49,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("INSTANCE_DEACTIVATE_DISKS", "Deactivate the disks of"),
     ("INSTANCE_FAILOVER", "Fail over instance"),
     ("INSTANCE_GROW_DISK", "Grow a disk of"),
+    ("INSTANCE_HAND_OVER", "Hand over instance"),
     ("INSTANCE_MIGRATE", "Migrate instance"),
     ("INSTANCE_MOVE", "Move instance"),
     ("INSTANCE_MULTI_ALLOC", "Create several instances"),

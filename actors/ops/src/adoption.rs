@@ -1,0 +1,88 @@
+//! The rules for all opcodes while a Ganeti cluster is being adopted.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::adoption::{AdoptionChange, AdoptionPhase, GuestOwner};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::jobs::steps::{PlanRecord, Step, StepAction};
+use gantry_model::opcodes::OpCode;
+
+use crate::{planned_steps, wrong_state};
+
+/// Refuses an opcode that has to wait for the adoption, or for a restart of its instance.
+pub(crate) fn check_applicable(op: &OpCode, state: &ClusterState) -> Result<(), Fault> {
+    match (state.adoption_phase(), op) {
+        (None, _) | (_, OpCode::NodeAdd(_) | OpCode::NodeSetParams(_)) => Ok(()),
+        (Some(AdoptionPhase::Importing), _) => Err(ClusterState::importing_fault()),
+        // Their changes depend on the results of earlier steps, so their plans do not show them.
+        (_, OpCode::ImageAdd(_) | OpCode::ImageCapture(_)) => {
+            Err(ClusterState::way_back_fault("stored images"))
+        }
+        _ if needs_no_control_of_guest(op) => Ok(()),
+        _ => check_guests_are_ours(op, state),
+    }
+}
+
+fn needs_no_control_of_guest(op: &OpCode) -> bool {
+    matches!(
+        op,
+        OpCode::InstanceHandOver(_)
+            | OpCode::InstanceStartup(_)
+            | OpCode::InstanceShutdown(_)
+            | OpCode::InstanceReboot(_)
+            | OpCode::InstanceFailover(_)
+            | OpCode::InstanceRemove(_)
+            | OpCode::InstanceActivateDisks(_)
+            | OpCode::InstanceReplaceDisks(_)
+            | OpCode::InstanceOrderWait(_)
+            | OpCode::InstanceQueryData(_)
+            | OpCode::TagsGet(_)
+            | OpCode::TagsSet(_)
+            | OpCode::TagsDel(_)
+    )
+}
+
+fn check_guests_are_ours(op: &OpCode, state: &ClusterState) -> Result<(), Fault> {
+    for name in op.clone().referenced_names().instances {
+        if state.instance_by_name(name).is_some_and(|instance| state.is_with_ganeti(instance.uuid))
+        {
+            return Err(wrong_state(format!(
+                "instance {name} is still with Ganeti; `gantry adopt start` takes it over, or says \
+                 why it needs `gantry instance reboot {name}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a plan after which Ganeti could not take the cluster back. The state machine would
+/// refuse its change too, but only after the steps before it.
+pub(crate) fn check_plan(
+    op: &OpCode,
+    plan: &PlanRecord,
+    state: &ClusterState,
+) -> Result<(), Fault> {
+    if state.adoption.is_none() {
+        return Ok(());
+    }
+    // Some opcodes cannot name their steps without the answers of nodes.
+    let steps = planned_steps(op, plan).unwrap_or_default();
+    steps.iter().try_for_each(|step| state.check_way_back(&step.action))
+}
+
+pub(crate) fn require_trial(state: &ClusterState) -> Result<(), Fault> {
+    match state.adoption_phase() {
+        Some(AdoptionPhase::Trial) => Ok(()),
+        Some(AdoptionPhase::Importing) => Err(ClusterState::importing_fault()),
+        Some(AdoptionPhase::HandedBack) | None => Err(wrong_state("no adoption is under way")),
+    }
+}
+
+pub(crate) fn owner_step(instance: InstanceUuid, owner: GuestOwner) -> Step {
+    let delta = ConfigDelta::Adoption(AdoptionChange::Owner { instance, owner });
+    Step::new(format!("record that the instance is with {owner}"), StepAction::change(delta))
+}
+
+#[cfg(test)]
+mod tests;

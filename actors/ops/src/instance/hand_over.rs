@@ -1,0 +1,106 @@
+//! OP_INSTANCE_HAND_OVER: takes an instance over from Ganeti, or gives it back.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
+use gantry_model::config::adoption::GuestOwner;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
+use gantry_model::opcodes::InstanceHandOver;
+use gantry_model::rpc::calls::InstanceChangeOwner;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use serde::{Deserialize, Serialize};
+
+use crate::steps::guest;
+use crate::{LogicalUnit, adoption, wrong_state};
+
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    calls: Vec<Step>,
+    /// Records the new owner, unless the guest needs a restart.
+    record: Step,
+}
+
+impl LogicalUnit for InstanceHandOver {
+    type Plan = Plan;
+
+    const UPDATES_CONFIG: bool = false;
+
+    /// The guest needs its memory twice for a moment, so no other may start on its node.
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_then_node_locks(stage, state, &self.instance_name, false)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        adoption::require_trial(state)?;
+        guest::all_guest_queries(state, guest::find(state, &self.instance_name)?)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let name = &instance.name;
+        let node = guest::primary(state, instance)?;
+        guest::check_not_running_elsewhere(state, facts, instance, None)?;
+        if instance.unfinished_migration().is_some() {
+            return Err(wrong_state(format!(
+                "a migration did not finish; run `gantry instance migrate --cleanup {name}`"
+            )));
+        }
+        if self.to_ganeti {
+            check_disks_for_ganeti(state, instance)?;
+        }
+
+        let owner = if self.to_ganeti { GuestOwner::Ganeti } else { GuestOwner::Gantry };
+        let spec = guest::spec(state, instance, instance.run_epoch)?;
+        let mut calls = guest::stop_leftovers_steps(state, facts, instance);
+        match guest::reported_guest(facts, instance, node)? {
+            Some(report) if report.state.has_ended() => {
+                calls.extend(guest::clean_up_steps(&spec, node));
+            }
+            Some(_) => {
+                let action = StepAction::call(node.uuid, InstanceChangeOwner { spec, owner });
+                calls.push(Step::new(format!("hand instance {name} over to {owner}"), action));
+            }
+            None => {}
+        }
+        Ok(Plan { calls, record: adoption::owner_step(instance.uuid, owner) })
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let mut steps = plan.calls.clone();
+        if find_restart_reason(done).is_none() {
+            steps.push(plan.record.clone());
+        }
+        steps
+    }
+
+    fn result(&self, _plan: &Plan, done: &[StepRecord]) -> Result<Option<String>, Fault> {
+        Ok(find_restart_reason(done).cloned())
+    }
+}
+
+fn find_restart_reason(done: &[StepRecord]) -> Option<&String> {
+    done.iter().find_map(StepRecord::answer::<InstanceChangeOwner>)
+}
+
+/// Refuses disks with a problem that only Gantry's configuration knows. Ganeti would use them.
+fn check_disks_for_ganeti(state: &ClusterState, instance: &Instance) -> Result<(), Fault> {
+    for disk in &instance.disks {
+        let problem = if disk.growth.is_some() {
+            "has not finished growing"
+        } else if disk.damage.is_some() {
+            "is lost or only partly written"
+        } else if instance.nodes().any(|node| state.stale_replica(disk.uuid, node).is_some()) {
+            "has an outdated replica"
+        } else {
+            continue;
+        };
+        return Err(wrong_state(format!(
+            "disk {} of instance {} {problem}, which Ganeti would not know; `gantry cluster \
+             verify` says how to repair it",
+            disk.index, instance.name
+        )));
+    }
+    Ok(())
+}
