@@ -47,7 +47,8 @@ pub(crate) fn apply_request(
     // The communication NIC leads only to a service that does not trust addresses.
     let is_from_pool =
         [request.ip, request.ip6].contains(&Some(IpChoice::Pool)) && !nic.is_for_communication();
-    if !is_from_pool || nic.firewall.antispoof.is_some() {
+    // Ganeti has no anti-spoofing, so the default waits until an adoption is committed.
+    if !is_from_pool || nic.firewall.antispoof.is_some() || builder.state.adoption.is_some() {
         return Ok(None);
     }
     nic.firewall.antispoof = Some(AntiSpoof::Ip);

@@ -479,6 +479,9 @@ fn build_plan(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Resul
         settings: super::settings::with_changes(Default::default(), op.settings.as_ref())?,
         ..new_instance(op, uuid, defaults, node, hvparams, facts)
     };
+    if state.adoption.is_some() {
+        instance.machine = Machine::for_ganeti();
+    }
     super::settings::check_supported(&instance)?;
     let image = || InstallImage::select(state, facts, &instance, node, &op.osparams_secret);
     let image = if content::should_install(op) { image()? } else { None };

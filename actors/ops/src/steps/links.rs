@@ -56,6 +56,10 @@ pub(crate) fn assign_links(
         if link.salt.0.is_empty() || link.is_ganeti_style() {
             link.minor = link.port - PORT_FIRST;
         }
+        if state.adoption.is_some() && !link.is_ganeti_style() {
+            // `refresh_links` enters the secondary node.
+            link.ganeti_minors = Some([(instance.primary, link.minor); 2]);
+        }
         link.salt =
             SharedSecret(guest::derive_uuid(facts, "secret", disk.index).simple().to_string());
     }

@@ -208,12 +208,16 @@ impl ImportedMachine {
         for (nic, device) in instance.nics.iter().zip(&self.nics) {
             devices.nics.extend(device.map(|device| (nic.uuid, device)));
         }
-        if !self.keeps_serials {
+        let follows_ganeti = instance.machine.board.follows_ganeti;
+        if !self.keeps_serials && !follows_ganeti {
             devices.renew_serials();
         }
         let machine = &mut instance.machine;
         machine.devices = devices;
-        if let Some(board) = &self.board {
+        // Ganeti's board has these slots without listing them.
+        let is_implied =
+            |board: &Board| follows_ganeti && board.controllers == GANETI_SCSI_SLOTS.into();
+        if let Some(board) = self.board.as_ref().filter(|board| !is_implied(board)) {
             machine.board = board.clone();
         }
         if let Some(identity) = self.identity {
