@@ -50,6 +50,8 @@ pub enum WorkflowKind {
     Repair,
     PowerOff,
     PowerOn,
+    Adoption,
+    HandBack,
 }
 
 /// `succeeded`, `failed` and `aborted` are final.

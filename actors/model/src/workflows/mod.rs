@@ -1,5 +1,6 @@
 //! Workflows: operations of many jobs, which the master drives and records in the log.
 
+mod handover;
 mod moves;
 mod power;
 mod record;
@@ -7,6 +8,7 @@ mod repair;
 mod rolling;
 mod spec;
 
+pub use handover::HandoverProgress;
 pub use moves::{MovePlan, MoveProgress, MoveStage, PlannedMove};
 pub use power::{PowerDirection, PowerPreview, PowerProgress, PowerSpec, PowerStage};
 pub use record::{

@@ -2,10 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::handover::HandoverProgress;
 use super::{
     MovePlan, MoveProgress, PowerDirection, PowerPreview, PowerProgress, PowerSpec, RepairPreview,
     RepairProgress, RepairSpec, RollingPreview, RollingProgress, RollingSpec, RollingStep,
 };
+use crate::config::adoption::GuestOwner;
 
 /// What a workflow is to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +18,8 @@ pub enum WorkflowSpec {
     Rolling(RollingSpec),
     Repair(RepairSpec),
     Power(PowerSpec),
+    /// Gives all instances to this owner.
+    Handover(GuestOwner),
 }
 
 impl WorkflowSpec {
@@ -32,6 +36,8 @@ impl WorkflowSpec {
             Self::Repair(_) => WorkflowKind::Repair,
             Self::Power(spec) if spec.direction == PowerDirection::Off => WorkflowKind::PowerOff,
             Self::Power(_) => WorkflowKind::PowerOn,
+            Self::Handover(GuestOwner::Gantry) => WorkflowKind::Adoption,
+            Self::Handover(GuestOwner::Ganeti) => WorkflowKind::HandBack,
         }
     }
 
@@ -46,6 +52,7 @@ impl WorkflowSpec {
             }),
             Self::Repair(_) => WorkflowProgress::Repair(RepairProgress::default()),
             Self::Power(_) => WorkflowProgress::Power(PowerProgress::default()),
+            Self::Handover(_) => WorkflowProgress::Handover(HandoverProgress::default()),
         }
     }
 
@@ -67,6 +74,7 @@ impl WorkflowSpec {
             (Self::Repair(_), Self::Repair(_)) => true,
             // A node may fail at any time, so repairs neither wait for others nor hold them up.
             (Self::Repair(_), _) | (_, Self::Repair(_)) => false,
+            (Self::Handover(_), _) | (_, Self::Handover(_)) => true,
             // A maintenance may send guests to any node, and relies on all others being up.
             (Self::Rolling(_), _) | (_, Self::Rolling(_) | Self::Power(_)) => true,
         }
@@ -82,6 +90,7 @@ pub enum WorkflowProgress {
     Rolling(RollingProgress),
     Repair(RepairProgress),
     Power(PowerProgress),
+    Handover(HandoverProgress),
 }
 
 impl WorkflowProgress {
@@ -104,6 +113,7 @@ impl WorkflowProgress {
             }
             Self::Repair(progress) => format!("{} instance(s) not healthy", progress.states.len()),
             Self::Power(progress) => format!("{} machine(s) switched", progress.switched.len()),
+            Self::Handover(progress) => format!("{} instance(s) handed over", progress.n_done),
         }
     }
 }
@@ -117,6 +127,8 @@ pub enum WorkflowPreview {
     Rolling(RollingPreview),
     Repair(RepairPreview),
     Power(PowerPreview),
+    /// The instances that would be handed over.
+    Handover(Vec<crate::names::InstanceName>),
 }
 
 /// The kind of a workflow, as users see it.
@@ -137,6 +149,10 @@ pub enum WorkflowKind {
     PowerOff,
     /// `gnt-cluster epo --on`.
     PowerOn,
+    /// `gantry adopt start`.
+    Adoption,
+    /// `gantry adopt hand-back`.
+    HandBack,
 }
 
 impl WorkflowKind {
@@ -151,6 +167,8 @@ impl WorkflowKind {
             Self::Repair => "repair",
             Self::PowerOff => "power-off",
             Self::PowerOn => "power-on",
+            Self::Adoption => "adoption",
+            Self::HandBack => "hand-back",
         }
     }
 }

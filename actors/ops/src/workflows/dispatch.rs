@@ -9,7 +9,7 @@ use gantry_model::workflows::{
 };
 
 use super::action::{Action, IDLE_WAIT, POLL_INTERVAL, StepInput, StepRequest};
-use super::{moves, power, repair, rolling};
+use super::{handover, moves, power, repair, rolling};
 
 /// How long a client can still claim a workflow whose start was not answered. This is longer than a
 /// client retries. With a higher value, a workflow that its user has given up on blocks others.
@@ -31,6 +31,7 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
         WorkflowSpec::Rolling(spec) => rolling::check(spec, state),
         WorkflowSpec::Repair(spec) => repair::check(spec),
         WorkflowSpec::Power(spec) => power::check(spec, state),
+        WorkflowSpec::Handover(_) => crate::adoption::require_trial(state),
     }
 }
 
@@ -38,7 +39,7 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
 #[must_use]
 pub fn preview_request(spec: &WorkflowSpec, state: &ClusterState) -> Option<StepRequest> {
     match spec {
-        WorkflowSpec::Moves(_) | WorkflowSpec::Power(_) => None,
+        WorkflowSpec::Moves(_) | WorkflowSpec::Power(_) | WorkflowSpec::Handover(_) => None,
         WorkflowSpec::Rolling(_) => Some(StepRequest::Health),
         WorkflowSpec::Repair(_) => repair::find_request(state),
     }
@@ -59,6 +60,9 @@ pub fn preview(spec: &WorkflowSpec, input: &StepInput) -> Result<WorkflowPreview
         WorkflowSpec::Rolling(spec) => WorkflowPreview::Rolling(rolling::preview(spec, input)?),
         WorkflowSpec::Repair(spec) => WorkflowPreview::Repair(repair::preview(spec, input)),
         WorkflowSpec::Power(spec) => WorkflowPreview::Power(power::preview(spec, input)),
+        WorkflowSpec::Handover(owner) => {
+            WorkflowPreview::Handover(input.state.instances_not_with(*owner))
+        }
     })
 }
 
@@ -80,6 +84,9 @@ pub fn step(record: &WorkflowRecord, input: &StepInput) -> Action {
         }
         (WorkflowSpec::Power(spec), WorkflowProgress::Power(progress)) => {
             power::step(record, spec, progress, input)
+        }
+        (WorkflowSpec::Handover(owner), WorkflowProgress::Handover(progress)) => {
+            handover::step(record, *owner, progress, input)
         }
         _ => {
             let problem = WorkflowProblem::new("its progress belongs to another kind of workflow")

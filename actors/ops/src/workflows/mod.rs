@@ -6,6 +6,7 @@
 
 mod action;
 mod dispatch;
+mod handover;
 mod in_flight;
 mod moves;
 mod power;

@@ -130,6 +130,8 @@ fn to_item(summary: WorkflowSummary) -> api::WorkflowItem {
             WorkflowKind::Repair => api::WorkflowKind::Repair,
             WorkflowKind::PowerOff => api::WorkflowKind::PowerOff,
             WorkflowKind::PowerOn => api::WorkflowKind::PowerOn,
+            WorkflowKind::Adoption => api::WorkflowKind::Adoption,
+            WorkflowKind::HandBack => api::WorkflowKind::HandBack,
         },
         status: match summary.status {
             WorkflowStatus::Starting => api::WorkflowStatus::Starting,
