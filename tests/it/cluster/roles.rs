@@ -14,18 +14,18 @@ use gantry_model::config::JoinOptions;
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
 use gantry_model::messages::{
     AcquireLocks, AnnounceAbsence, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob,
-    CertificateIssue, CertificateRenew, CertificateRevoke, ChangeJobPriority, ChangeQueue,
-    ClusterKeyFetch, ConfirmMaster, ConnectDisplay, ExpediteStop, ExportState, FollowMaster,
-    GatherFacts, HandOver, HoldMasterIp, InstallTerm, JobControlChanged, Join, LeaveCluster,
-    MasterFailover, MasterHasChanged, Merge, MoveToCluster, OpenDisplay, PauseWatcher, Ping,
-    PingOthers, PlanJob, PutFile, QueryActorTree, QueryActors, QueryCertificates, QueryCluster,
-    QueryClusterInventory, QueryEvents, QueryFields, QueryFlight, QueryGuestAddresses, QueryHealth,
-    QueryHistory, QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks, QueryRevocationList,
-    QueryStamp, QueryTable, QueryThisNode, QueryTrust, QueryUsage, QueryUsageHistory,
-    QueryVolumeDetails, ReadConsole, ReadDisplay, ReadLocalConsole, RelayRenewal, ReleaseLocks,
-    ReleaseMasterIp, RenewLease, Report, ReportLocal, ReportReplicas, RunOnce, RunShell,
-    SearchTags, SelfFence, StartLocally, StopLocally, SubmitJobs, TokenIssue, WaitJob,
-    WriteConsole, WriteDisplay, WriteLocalConsole, cluster_path, inspector_path, job_path,
+    CertificateIssue, CertificateRenew, CertificateRevoke, ChangeAdoption, ChangeJobPriority,
+    ChangeQueue, ClusterKeyFetch, ConfirmMaster, ConnectDisplay, ExpediteStop, ExportState,
+    FollowMaster, GatherFacts, HandOver, HoldMasterIp, ImportObjects, InstallTerm,
+    JobControlChanged, Join, LeaveCluster, MasterFailover, MasterHasChanged, Merge, MoveToCluster,
+    OpenDisplay, PauseWatcher, Ping, PingOthers, PlanJob, PutFile, QueryActorTree, QueryActors,
+    QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents, QueryFields, QueryFlight,
+    QueryGuestAddresses, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryLocalGuests,
+    QueryLocks, QueryRevocationList, QueryStamp, QueryTable, QueryThisNode, QueryTrust, QueryUsage,
+    QueryUsageHistory, QueryVolumeDetails, ReadConsole, ReadDisplay, ReadLocalConsole,
+    RelayRenewal, ReleaseLocks, ReleaseMasterIp, RenewLease, Report, ReportLocal, ReportReplicas,
+    RunOnce, RunShell, SearchTags, SelfFence, StartLocally, StopLocally, SubmitJobs, TokenIssue,
+    WaitJob, WriteConsole, WriteDisplay, WriteLocalConsole, cluster_path, inspector_path, job_path,
     local_path, locks_path, master_ip_path,
 };
 use gantry_model::oob::OobAction;
@@ -186,11 +186,13 @@ fn workflow_messages() -> Vec<MessageEntry> {
     ]
 }
 
-fn merge_messages(cluster: &SimCluster) -> [MessageEntry; 4] {
+fn merge_messages(cluster: &SimCluster) -> [MessageEntry; 6] {
     let to = cluster_path();
     let node = node_path(cluster.node(MachineNumber(2)));
     [
         entry::<QueryClusterInventory>(&to),
+        entry::<ImportObjects>(&to),
+        entry::<ChangeAdoption>(&to),
         entry::<HandOver>(&to),
         entry::<Merge>(&to),
         entry::<MoveToCluster>(&node),

@@ -88,7 +88,7 @@ impl Handler<Merge> for ClusterActor {
     }
 }
 
-async fn commit(context: MasterContext, deltas: Vec<ConfigDelta>) -> Result<(), Fault> {
+pub(super) async fn commit(context: MasterContext, deltas: Vec<ConfigDelta>) -> Result<(), Fault> {
     context.commit_for_client(Command::Config { term: context.term, deltas }).await.map(drop)
 }
 
@@ -115,7 +115,7 @@ async fn state_with_unsealed_secrets(context: &MasterContext) -> Result<ClusterS
 }
 
 /// Seals the secrets in a delta from the other cluster. Returns the deltas that must precede it.
-async fn seal_secrets(
+pub(super) async fn seal_secrets(
     context: &MasterContext,
     delta: &mut ConfigDelta,
 ) -> Result<Vec<ConfigDelta>, Fault> {

@@ -6,7 +6,8 @@
 //! `engine::jobs::Scheduler` orders the queue, and each job has its own actor.
 
 mod accounts;
-pub(crate) mod archive;
+pub(crate) mod adoption;
+mod archive;
 mod backup_rounds;
 mod certificates;
 mod changed_instances;
@@ -48,11 +49,12 @@ use gantry_model::jobs::{JobRecord, follow_up_jobs};
 use gantry_model::levels::LevelStatus;
 use gantry_model::messages::{
     AnnounceAbsence, ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew,
-    CertificateRevoke, ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState,
-    HandOver, Join, LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob, QueryCertificates,
-    QueryCluster, QueryClusterInventory, QueryEvents, QueryFields, QueryHealth, QueryHistory,
-    QueryJobs, QueryRevocationList, QueryTable, QueryTrust, RenewLease, Report, ReportLocal,
-    ReportReplicas, SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
+    CertificateRevoke, ChangeAdoption, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
+    ConfirmMaster, ExportState, HandOver, ImportObjects, Join, LocksGranted, MasterFailover, Merge,
+    PauseWatcher, PlanJob, QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents,
+    QueryFields, QueryHealth, QueryHistory, QueryJobs, QueryRevocationList, QueryTable, QueryTrust,
+    RenewLease, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs, TokenIssue, WaitJob,
+    WaitReason, job_path,
 };
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
@@ -322,6 +324,8 @@ impl Actor for ClusterActor {
             .on::<gantry_model::messages::QueryChangedInstances>()
             .on::<gantry_model::messages::QueryInstancesAt>()
             .on::<QueryClusterInventory>()
+            .on::<ImportObjects>()
+            .on::<ChangeAdoption>()
             .on::<HandOver>()
             .on::<Merge>()
             .on::<MasterFailover>()

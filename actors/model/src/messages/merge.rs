@@ -72,8 +72,10 @@ pub struct ClusterInventory {
     pub repositories: Vec<Repository>,
     /// Private defaults of OS parameters, by OS.
     pub os_private: BTreeMap<String, PrivateParams>,
-    /// Job filters are not taken over.
-    pub n_filters: usize,
+    pub filters: Vec<crate::config::job_filters::JobFilter>,
+    pub last_job: crate::ids::JobId,
+    /// Set while the cluster can be handed back to Ganeti.
+    pub adoption: Option<crate::config::adoption::Adoption>,
 }
 
 /// Ends a cluster in favour of another one: it runs no job and starts no guest from then on.

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod actors;
+mod adoption;
 mod cluster;
 mod display;
 mod events;
@@ -27,6 +28,7 @@ pub use actors::{
     ACTOR_ROWS_MAX, ActorList, ActorRow, ActorState, ActorTree, QueryActorTree, QueryActors,
     StallRow, TaskRow, TurnAge, Urgency, inspector_path,
 };
+pub use adoption::{ChangeAdoption, ImportObjects};
 pub use cluster::{
     ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CANCEL_TIMEOUT, CancelJob, CancelOutcome,
     ChangeJobPriority, ChangeQueue, ClusterInfo, ExportState, Fields, FoundTag, JOB_RECORDS_MAX,

@@ -43,7 +43,9 @@ pub fn collect_inventory(state: &ClusterState) -> Result<ClusterInventory, Fault
         replicas: state.replicas.clone().into_iter().collect(),
         repositories: clone_all(state.repositories.values()),
         os_private: state.os_private.clone().into_iter().collect(),
-        n_filters: state.filters.len(),
+        filters: clone_all(state.filters.values()),
+        last_job: state.last_job,
+        adoption: state.adoption.as_deref().cloned(),
     })
 }
 
@@ -116,6 +118,7 @@ impl MergePlanner<'_> {
         let obstacles = [
             (has_projects, "projects are not merged; run `gnt-instance modify --project none`"),
             (holdings.level != level, "it has another state level; upgrade both to one version"),
+            (holdings.adoption.is_some(), "it can go back to Ganeti; run `gantry adopt commit`"),
             (holdings.is_merging, "it is taking over another cluster; finish that merge first"),
             (ours.settings.queue_drained, "the queue is drained; run `gnt-cluster queue undrain`"),
         ];

@@ -63,7 +63,7 @@ impl MergePlanner<'_> {
         for tag in theirs.tags.iter().filter(is_lost) {
             self.report.warnings.push(format!("its cluster tag {tag} is not taken over"));
         }
-        if holdings.n_filters > 0 {
+        if !holdings.filters.is_empty() {
             self.report.warnings.push("its job filters are not taken over".to_owned());
         }
     }
