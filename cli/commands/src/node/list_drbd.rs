@@ -18,7 +18,7 @@ const MINOR_INDEX: usize = 5;
 
 /// List the DRBD devices of a node, as the configuration has them
 ///
-/// The device of minor N is /dev/drbdN on both nodes.
+/// The device of minor N is /dev/drbdN.
 ///
 /// Example: gantry node list-drbd node1.example
 #[derive(Clone, Debug, clap::Args)]
@@ -65,7 +65,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             continue;
         };
         for (index, id) in instance.logical_ids.iter().enumerate() {
-            let minor = id.as_ref().and_then(|id| id.get(MINOR_INDEX));
+            let minor =
+                id.as_ref().and_then(|id| id.get(MINOR_INDEX + usize::from(role == "secondary")));
             rows.push(vec![
                 node.to_string(),
                 minor.map_or("None", String::as_str).to_owned(),

@@ -104,7 +104,7 @@ async fn list_drbd_minors(client: &Client, node: &str) -> ApiResult<Vec<Value>> 
             ("secondary", &instance["pnode"])
         };
         for (index, id) in tables::items(&instance["disk.logical_ids"]).iter().enumerate() {
-            let minor = text(&id[5]).parse::<u32>().ok();
+            let minor = text(&id[if role == "primary" { 5 } else { 6 }]).parse::<u32>().ok();
             devices.push(json!([
                 node,
                 minor,

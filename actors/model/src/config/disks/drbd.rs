@@ -254,6 +254,7 @@ fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {
         ("META_ID", meta_name.clone()),
         ("PORT", link.port.to_string()),
         ("MINOR", link.minors()[0].to_string()),
+        ("SECONDARY_MINOR", link.minors()[1].to_string()),
     ]
 }
 
