@@ -85,40 +85,68 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
     if options.enabled_hypervisors.is_empty() {
         return Err(DaemonError::Input("no hypervisor is enabled".into()));
     }
-    state_dir.check_outside(&options.shared_file_storage_dir)?;
+    create(state_dir, |now, platform| {
+        let cluster = ClusterUuid(platform.random_uuid());
+        let node = NodeUuid(platform.random_uuid());
+        first_entry(&options, cluster, node, String::new(), now, platform)
+    })
+    .await
+}
+
+/// Creates a cluster whose first objects exist already, with their ids. It gets a new CA.
+///
+/// # Errors
+/// As for [`init`].
+pub async fn init_with(
+    state_dir: &StateDir,
+    mut first: InitCluster,
+) -> Result<NodeFile, DaemonError> {
+    first.node.cpu_level = gantry_host::cpu_level();
+    create(state_dir, |_, _| first).await
+}
+
+async fn create(
+    state_dir: &StateDir,
+    make_first: impl FnOnce(Timestamp, &Platform) -> InitCluster,
+) -> Result<NodeFile, DaemonError> {
+    let platform = Platform::real(gantry_runtime::RealConfig::default())
+        .map_err(DaemonError::context("start the threads"))?;
+    let now = Timestamp(u64::try_from(platform.clock().wall_us()).unwrap_or_default());
+    let mut first = make_first(now, &platform);
+    let InitCluster { cluster, node, .. } = first.clone();
+    if !cluster.shared_file_storage_dir.is_empty() {
+        state_dir.check_outside(&cluster.shared_file_storage_dir)?;
+    }
     let _lock = lock_unused(state_dir)?;
     if state_dir.has_journal() {
         // An old journal would make the node reject the new cluster's calls as stale.
         return Err(StateDirError::Orphaned { path: state_dir.journal() }.into());
     }
-    let platform = Platform::real(gantry_runtime::RealConfig::default())
-        .map_err(DaemonError::context("start the threads"))?;
-    let now = Timestamp(u64::try_from(platform.clock().wall_us()).unwrap_or_default());
-    let cluster = ClusterUuid(platform.random_uuid());
-    let node = NodeUuid(platform.random_uuid());
-    let authority = create_identities(state_dir, cluster, node, now)?.trust().to_pem();
-    let first = first_entry(&options, cluster, node, authority, now, &platform);
-    bootstrap(state_dir, node, first, &platform).await?;
+
+    first.cluster.ca_certificate =
+        create_identities(state_dir, cluster.uuid, node.uuid, now)?.trust().to_pem();
+    bootstrap(state_dir, node.uuid, first, &platform).await?;
     // Mark the directory only now, so that a failed bootstrap leaves no marker behind.
-    if options.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
-        SharedMarker::new(cluster)
-            .write(options.shared_file_storage_dir.as_ref())
+    if cluster.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
+        SharedMarker::new(cluster.uuid)
+            .write(cluster.shared_file_storage_dir.as_ref())
             .map_err(DaemonError::context("mark the shared file storage directory"))?;
     }
+
     let file = NodeFile {
         version: NodeFile::VERSION,
-        cluster,
-        cluster_name: options.cluster_name,
-        node,
-        name: options.node_name,
-        address: options.address.clone(),
-        file_storage_dir: options.file_storage_dir,
-        shared_file_storage_dir: options.shared_file_storage_dir,
+        cluster: cluster.uuid,
+        cluster_name: cluster.name,
+        node: node.uuid,
+        name: node.name,
+        address: node.address.clone(),
+        file_storage_dir: cluster.file_storage_dir,
+        shared_file_storage_dir: cluster.shared_file_storage_dir,
         holds_log: true,
         log_in_use: true,
         journal_in_use: false,
-        master: node,
-        master_address: options.address,
+        master: node.uuid,
+        master_address: node.address,
         revocations: RevocationList::default(),
     };
     state_dir.write_storage_paths(&file)?;

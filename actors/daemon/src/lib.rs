@@ -37,7 +37,7 @@ mod state_dir;
 pub use assembly::{Assembly, CandidateParts, NodeParts, RaftMember};
 pub use error::DaemonError;
 pub use gantry_model::HAS_TEST_FEATURES;
-pub use init::{InitOptions, init};
+pub use init::{InitOptions, init, init_with};
 pub use join::join;
 pub use local_access::LocalGroups;
 pub use log_parts::LogParts;
