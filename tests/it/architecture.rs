@@ -63,6 +63,21 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "gantry-gateway",
         &["gantry-api", "gantry-model", "gantry-client", "gantry-http", "gantry-wire"],
     ),
+    (
+        "gantry-adopt",
+        &[
+            "gantry-client",
+            "gantry-daemon",
+            "gantry-engine",
+            "gantry-framework",
+            "gantry-host",
+            "gantry-hv",
+            "gantry-model",
+            "gantry-ops",
+            "gantry-storage",
+            "gantry-wire",
+        ],
+    ),
     ("gantry-ovf", &["gantry-model", "gantry-host", "gantry-storage"]),
     // A program that embeds a node must not compile the commands or the gateway.
     (

@@ -328,6 +328,7 @@ fn every_call_that_creates_something_has_an_undo() {
                 | NodeCall::DiskAwaitSync(_)
                 | NodeCall::InstanceStop(_)
                 | NodeCall::InstanceReboot(_)
+                | NodeCall::InstanceChangeOwner(_)
                 | NodeCall::InstanceDiscard(_)
                 | NodeCall::InstanceMigrate(_)
                 | NodeCall::InstanceResizeDisk(_)

@@ -12,6 +12,7 @@ use gantry_framework::parse::words::split_words;
 use gantry_framework::program::{GANTRY, Program};
 use gantry_htools::{PlacementCommand, format_completions, rewrite_short_options};
 
+use crate::adopt::AdoptCommand;
 use crate::arity::argument_error;
 use crate::backup::BackupCommand;
 use crate::cluster::ClusterCommand;
@@ -106,6 +107,9 @@ pub(crate) enum GantryCommand {
     /// Create an LVM volume group on this machine
     #[command(subcommand)]
     Lvmstrap(LvmstrapCommand),
+    /// Take over a running Ganeti cluster, or hand it back
+    #[command(subcommand)]
+    Adopt(AdoptCommand),
     /// Convert between OVF packages and exports
     #[command(subcommand)]
     Ovf(OvfCommand),
@@ -158,6 +162,7 @@ impl GantryCommand {
             Self::Workflow(command) => command.run(ctx).await,
             Self::Debug(command) => command.run(ctx).await,
             Self::Lvmstrap(command) => command.run(ctx).await,
+            Self::Adopt(command) => command.run(ctx).await,
             Self::Ovf(command) => crate::ovf::run(ctx, command).await,
             Self::Placement(command) => command.run(ctx).await,
             Self::Local(command) => command.run(ctx).await,
@@ -215,6 +220,7 @@ impl GantryCommand {
             Self::Workflow(_) => "workflow",
             Self::Debug(_) => "debug",
             Self::Lvmstrap(_) => "lvmstrap",
+            Self::Adopt(_) => "adopt",
             Self::Ovf(_) => "ovf",
             Self::Placement(_) => PLACEMENT,
             Self::Local(_) => "local",

@@ -8,6 +8,7 @@
 //! Commands are clients, and depend on neither the runtime nor the engine. Actions on the local
 //! machine go through the [`gantry_framework::machine::Machine`] that the binary passes in.
 
+mod adopt;
 mod app;
 mod arity;
 mod backup;

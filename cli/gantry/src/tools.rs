@@ -8,8 +8,10 @@ use gantry_client::Client;
 use gantry_daemon::DaemonError;
 use gantry_daemon::recovery::read_state;
 use gantry_engine::state::ClusterState;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_framework::machine::tools::{
-    Confd, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Tools,
+    AdoptAction, Confd, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Tools,
 };
 use gantry_framework::machine::{MachineError, MachineErrorKind};
 use gantry_gateway::UserChange;
@@ -32,6 +34,14 @@ use crate::machine::{LocalMachine, machine_error};
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Tools for LocalMachine {
+    fn adopt<'a>(
+        &'a self,
+        ctx: &'a mut Context<'_>,
+        action: AdoptAction,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        Box::pin(gantry_adopt::run(ctx, action))
+    }
+
     fn read_configuration(&self, state: &[u8]) -> Result<Value, MachineError> {
         let saved = read_state(state).map_err(machine_error("read the configuration"))?;
         Ok(redacted_config(&saved.state))

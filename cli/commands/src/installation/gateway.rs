@@ -5,7 +5,7 @@ use std::path::PathBuf;
 /// The service's user account. Its directory below /var/lib has the same name.
 pub(crate) const USER: &str = "gantry-gateway";
 
-pub(crate) const DIRECTORY: &str = "/var/lib/gantry-gateway";
+pub(crate) const DIRECTORY: &str = gantry_framework::machine::tools::GATEWAY_DIRECTORY;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DirectoryArgs {

@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_framework::machine::tools::{
-    Confd, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Tools,
+    AdoptAction, Confd, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Tools,
 };
 use gantry_framework::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, ImportSummary, InitArgs, InitSummary,
@@ -62,6 +64,15 @@ fn cluster_uuid() -> ClusterUuid {
 }
 
 impl Tools for FakeMachine {
+    fn adopt<'a>(
+        &'a self,
+        ctx: &'a mut Context<'_>,
+        action: AdoptAction,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        ctx.set_document(serde_json::json!({ "action": format!("{action:?}") }));
+        Box::pin(std::future::ready(ctx.print_line(&format!("{action:?}"))))
+    }
+
     fn read_configuration(&self, _state: &[u8]) -> Result<Value, MachineError> {
         Ok(json!({ "cluster": { "name": "cluster.example" } }))
     }

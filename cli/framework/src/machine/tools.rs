@@ -12,7 +12,24 @@ use gantry_model::ids::ClusterUuid;
 use gantry_model::units::Timestamp;
 use serde_json::Value;
 
+use crate::context::Context;
+use crate::error::CommandError;
 use crate::machine::MachineError;
+
+/// Where the gateway service keeps its users, keys and audit log.
+pub const GATEWAY_DIRECTORY: &str = "/var/lib/gantry-gateway";
+
+/// The commands of `gantry adopt`. Their help describes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "they are the commands and their options")]
+pub enum AdoptAction {
+    Check,
+    Start { force: bool },
+    Status,
+    HandBack { force: bool, restart: bool },
+    Commit { force: bool },
+    Serve,
+}
 
 /// Arguments of `gantry gateway run`. The command's help describes each field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +116,13 @@ pub trait Tools {
     /// # Errors
     /// If the directory has no administrator certificate.
     fn cluster_of_certificate(&self, directory: &Path) -> Result<ClusterUuid, MachineError>;
+
+    /// Runs a command of `gantry adopt`, which needs hypervisors, storage and the daemon's code.
+    fn adopt<'a>(
+        &'a self,
+        ctx: &'a mut Context<'_>,
+        action: AdoptAction,
+    ) -> BoxFuture<'a, Result<(), CommandError>>;
 
     /// Simulates a node failure on a copy of the cluster.
     fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>>;

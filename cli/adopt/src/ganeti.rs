@@ -1,0 +1,183 @@
+//! Ganeti's installation on this machine: its files, its job queue and its daemons.
+//!
+//! Ganeti is silenced by moving its node certificate away. Without it no node daemon starts,
+//! whether the watcher, a reboot or a package tries, and only a node daemon can start a guest.
+
+use std::fs::Permissions;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use gantry_host::fs::durable;
+use gantry_host::{Command, CommandRunner, RealRunner};
+use gantry_model::ids::JobId;
+use gantry_model::names::NodeName;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::config::format::Config;
+use crate::error::{AdoptError, failed_to};
+
+pub(crate) const DATA_DIR: &str = "/var/lib/ganeti";
+/// Our files. Gantry's own state directory is moved away at the end of a hand-back.
+pub(crate) const ADOPTION_DIR: &str = "/var/lib/ganeti/gantry";
+pub(crate) const STORAGE_PATHS: &str = "/etc/ganeti/file-storage-paths";
+const CONFIG: &str = "/var/lib/ganeti/config.data";
+const ADOPTED_CONFIG: &str = "/var/lib/ganeti/gantry/config.data.adopted";
+const CERTIFICATE: &str = "/var/lib/ganeti/server.pem";
+const HIDDEN_CERTIFICATE: &str = "/var/lib/ganeti/gantry/server.pem";
+const MASTER_NAME: &str = "/var/lib/ganeti/ssconf_master_node";
+const QUEUE_DIR: &str = "/var/lib/ganeti/queue";
+const LAST_JOB: &str = "/var/lib/ganeti/queue/serial";
+const DRAIN_FLAG: &str = "/var/lib/ganeti/queue/drain";
+const CRONTAB: &str = "/etc/cron.d/ganeti";
+/// cron ignores names with a dot.
+const DISABLED_CRONTAB: &str = "/etc/cron.d/ganeti.disabled-by-gantry";
+const DAEMON_UTIL: &str = "/usr/lib/ganeti/daemon-util";
+
+/// Each of Ganeti's eight daemons may take 30 seconds to stop. More only delays the error.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Runs a program of the machine with the caller's `PATH`.
+pub(crate) async fn run_program(arguments: &[&str]) -> Result<String, AdoptError> {
+    let command = Command::new("/usr/bin/env").args(arguments).inherit_env(&["PATH", "HOME"]);
+    let output = RealRunner.run(command.timeout(COMMAND_TIMEOUT)).await;
+    Ok(output.map_err(failed_to(format!("run {}", arguments[0])))?.text())
+}
+
+pub(crate) fn has_config() -> bool {
+    Path::new(CONFIG).exists()
+}
+
+pub(crate) fn read_config() -> Result<Config, AdoptError> {
+    let bytes = std::fs::read(CONFIG).map_err(|error| {
+        AdoptError(format!("cannot read {CONFIG}: {error}; run this as root on Ganeti's master"))
+    })?;
+    Config::parse(&bytes).map_err(|finding| AdoptError(format!("{CONFIG} is refused at {finding}")))
+}
+
+pub(crate) fn read_master_name() -> Result<String, AdoptError> {
+    let text =
+        std::fs::read_to_string(MASTER_NAME).map_err(failed_to(format!("read {MASTER_NAME}")))?;
+    Ok(text.trim().to_owned())
+}
+
+pub(crate) fn read_last_job() -> Result<JobId, AdoptError> {
+    let read = || std::fs::read_to_string(LAST_JOB)?.trim().parse().map_err(io::Error::other);
+    read().map(JobId).map_err(failed_to(format!("read {LAST_JOB}")))
+}
+
+/// Returns the ids of the jobs that are queued or running.
+pub(crate) fn list_unfinished_jobs() -> Result<Vec<String>, AdoptError> {
+    #[derive(Deserialize)]
+    struct Job {
+        end_timestamp: Option<Value>,
+    }
+    let list = || -> io::Result<Vec<String>> {
+        let mut unfinished = Vec::new();
+        for entry in std::fs::read_dir(QUEUE_DIR)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let Some(id) = name.strip_prefix("job-").filter(|id| id.parse::<u64>().is_ok()) else {
+                continue;
+            };
+            // Ganeti does not run a job that it cannot read, or that it has just archived.
+            let bytes = durable::read(&entry.path())?.unwrap_or_default();
+            if serde_json::from_slice(&bytes).is_ok_and(|job: Job| job.end_timestamp.is_none()) {
+                unfinished.push(id.to_owned());
+            }
+        }
+        Ok(unfinished)
+    };
+    list().map_err(failed_to(format!("read {QUEUE_DIR}")))
+}
+
+pub(crate) fn drain_queue() -> Result<(), AdoptError> {
+    write_like(DRAIN_FLAG, b"", LAST_JOB)
+}
+
+pub(crate) fn create_adoption_dir() -> Result<PathBuf, AdoptError> {
+    durable::create_dir(Path::new(ADOPTION_DIR))
+        .and_then(|()| std::fs::set_permissions(ADOPTION_DIR, Permissions::from_mode(0o700)))
+        .map_err(failed_to(format!("create {ADOPTION_DIR}")))?;
+    Ok(ADOPTION_DIR.into())
+}
+
+pub(crate) fn is_silenced() -> bool {
+    !Path::new(CERTIFICATE).exists()
+}
+
+/// Stops all daemons, so that none can start again. Guests and DRBD keep running.
+pub(crate) async fn silence() -> Result<(), AdoptError> {
+    create_adoption_dir()?;
+    move_if_present(CRONTAB, DISABLED_CRONTAB)?;
+    move_if_present(CERTIFICATE, HIDDEN_CERTIFICATE)?;
+    // A service manager would miss the daemons that the watcher has started.
+    run_program(&[DAEMON_UTIL, "stop-all"]).await?;
+    // One that was started by hand has no pid file, and a watcher may just have started another.
+    if run_program(&["pgrep", "-x", "ganeti-(noded|luxid|wconfd)", "-r", "R,S,D,T"]).await.is_ok() {
+        return Err(AdoptError(
+            "a daemon of Ganeti still runs; see `pgrep -a ganeti-`, and end it".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Undoes [`silence`] and [`drain_queue`].
+pub(crate) async fn revive() -> Result<(), AdoptError> {
+    if Path::new(DRAIN_FLAG).exists() {
+        durable::remove(Path::new(DRAIN_FLAG)).map_err(failed_to("undrain Ganeti's queue"))?;
+    }
+    move_if_present(HIDDEN_CERTIFICATE, CERTIFICATE)?;
+    move_if_present(DISABLED_CRONTAB, CRONTAB)?;
+    run_program(&[DAEMON_UTIL, "start-all"]).await.map(drop)
+}
+
+/// Names the master for which the node votes.
+pub(crate) fn set_master(name: &NodeName) -> Result<(), AdoptError> {
+    write_like(MASTER_NAME, format!("{name}\n").as_bytes(), MASTER_NAME)
+}
+
+/// Replaces the configuration of a master candidate. Job ids continue after `last_job`.
+pub(crate) fn install_config(text: &str, last_job: JobId) -> Result<(), AdoptError> {
+    let old = std::fs::read(CONFIG).map_err(failed_to(format!("read {CONFIG}")))?;
+    if old != text.as_bytes() {
+        write_like(ADOPTED_CONFIG, &old, CONFIG)?;
+    }
+    if Path::new(LAST_JOB).exists() {
+        write_like(LAST_JOB, format!("{last_job}\n").as_bytes(), LAST_JOB)?;
+    }
+    write_like(CONFIG, text.as_bytes(), CONFIG)
+}
+
+/// Moves the configuration away, because it is outdated for good.
+pub(crate) fn retire_config() -> Result<(), AdoptError> {
+    move_if_present(CONFIG, ADOPTED_CONFIG)
+}
+
+fn move_if_present(from: &str, to: &str) -> Result<(), AdoptError> {
+    if !Path::new(from).exists() {
+        return Ok(());
+    }
+    durable::rename(Path::new(from), Path::new(to))
+        .map_err(failed_to(format!("move {from} to {to}")))
+}
+
+/// Replaces a file atomically. It gets the owner of `model`, and its mode unless that is a
+/// directory, because the services run as users of their own.
+pub(crate) fn write_like(path: &str, bytes: &[u8], model: &str) -> Result<(), AdoptError> {
+    let write = || -> io::Result<()> {
+        let path = Path::new(path);
+        let model = std::fs::metadata(model)?;
+        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+        file.write_all(bytes)?;
+        std::os::unix::fs::fchown(&file, Some(model.uid()), Some(model.gid()))?;
+        let mode = if model.is_dir() { 0o600 } else { model.mode() & 0o666 };
+        file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        durable::sync_parent(path)
+    };
+    write().map_err(failed_to(format!("write {path}")))
+}

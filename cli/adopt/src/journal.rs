@@ -1,0 +1,62 @@
+//! The progress of the parts of an adoption that no cluster can record.
+
+use std::path::{Path, PathBuf};
+
+use gantry_host::fs::durable::{self, FileLock};
+use serde::{Deserialize, Serialize};
+
+use crate::config::import::RunningGuests;
+use crate::error::{AdoptError, failed_to};
+use crate::ganeti;
+use crate::hand_back::Release;
+
+/// What the command is doing. It is written first, and every step of a stage can be repeated.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    /// Ganeti is being stopped. No daemon of Gantry has run.
+    Silencing,
+    /// The cluster is being formed. It runs no jobs for instances, so it can be discarded.
+    Forming { running: RunningGuests },
+    /// The cluster may have changed things. Its state says how to continue.
+    Opened,
+    /// The cluster has ended, and Ganeti is being started.
+    Releasing(Release),
+}
+
+/// The right to change the stage, which one command at a time has.
+pub(crate) struct Journal {
+    _lock: FileLock,
+}
+
+fn path() -> PathBuf {
+    Path::new(ganeti::ADOPTION_DIR).join("stage")
+}
+
+pub(crate) fn read_stage() -> Result<Option<Stage>, AdoptError> {
+    let attempt = || format!("read {}", path().display());
+    let bytes = durable::read(&path()).map_err(failed_to(attempt()))?;
+    bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose().map_err(failed_to(attempt()))
+}
+
+pub(crate) fn remove_stage() -> Result<(), AdoptError> {
+    if !path().exists() {
+        return Ok(());
+    }
+    durable::remove(&path()).map_err(failed_to(format!("remove {}", path().display())))
+}
+
+impl Journal {
+    pub(crate) fn lock() -> Result<Self, AdoptError> {
+        let file = ganeti::create_adoption_dir()?.join("lock");
+        match FileLock::try_acquire(&file).map_err(failed_to(format!("lock {}", file.display())))? {
+            Some(lock) => Ok(Self { _lock: lock }),
+            None => Err(AdoptError("another `gantry adopt` is running on this machine".to_owned())),
+        }
+    }
+
+    pub(crate) fn enter(&self, stage: &Stage) -> Result<(), AdoptError> {
+        let write = || durable::write(&path(), &serde_json::to_vec(stage)?);
+        write().map_err(failed_to(format!("write {}", path().display())))
+    }
+}

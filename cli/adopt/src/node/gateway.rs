@@ -1,0 +1,62 @@
+//! Gives the gateway the users and keys of Ganeti's remote API and of confd.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use gantry_framework::machine::tools::GATEWAY_DIRECTORY;
+use gantry_host::fs::durable;
+
+use crate::error::{AdoptError, failed_to};
+use crate::ganeti::{DATA_DIR, write_like};
+
+/// Ganeti's paths and the gateway's. The formats are the same.
+fn paths() -> [(String, String); 3] {
+    [("rapi/users", "users"), ("rapi.pem", "rapi.pem"), ("hmac.key", "hmac.key")].map(
+        |(theirs, ours)| (format!("{DATA_DIR}/{theirs}"), format!("{GATEWAY_DIRECTORY}/{ours}")),
+    )
+}
+
+fn read(path: &str) -> Result<Option<Vec<u8>>, AdoptError> {
+    durable::read(Path::new(path)).map_err(failed_to(format!("read {path}")))
+}
+
+/// Returns the gateway's files that a copy would overwrite.
+pub(super) fn find_conflicts() -> Result<Vec<String>, AdoptError> {
+    let mut conflicts = Vec::new();
+    for (theirs, ours) in paths() {
+        if let (Some(new), Some(old)) = (read(&theirs)?, read(&ours)?)
+            && new != old
+        {
+            conflicts.push(ours);
+        }
+    }
+    Ok(conflicts)
+}
+
+pub(super) fn copy_files() -> Result<(), AdoptError> {
+    // systemd gives a new directory to the gateway's user when it starts the service.
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(GATEWAY_DIRECTORY);
+    created.map_err(failed_to(format!("create {GATEWAY_DIRECTORY}")))?;
+    for (theirs, ours) in paths() {
+        if let Some(bytes) = read(&theirs)? {
+            write_like(&ours, &bytes, GATEWAY_DIRECTORY)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the copies. Those that have changed stay, and the result warns about them.
+pub(super) fn remove_files() -> Result<Option<String>, AdoptError> {
+    let mut changed = Vec::new();
+    for (theirs, ours) in paths() {
+        match read(&ours)? {
+            None => {}
+            copy if copy == read(&theirs)? => {
+                durable::remove(Path::new(&ours)).map_err(failed_to(format!("remove {ours}")))?;
+            }
+            Some(_) => changed.push(format!("{theirs} lacks the changes in {ours}")),
+        }
+    }
+    Ok((!changed.is_empty()).then(|| changed.join("; ")))
+}
