@@ -1,5 +1,6 @@
 //! Scenarios on real hypervisors and storage. `cargo xtask lab NAME` runs them; see `gantry_lab`.
 
+mod adoption;
 mod clone;
 mod conformance;
 mod disks;

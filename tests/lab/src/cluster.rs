@@ -38,7 +38,7 @@ impl Machine {
     #[track_caller]
     pub fn launch_daemon(&self) {
         let variables = match self.hardware() {
-            Hardware::Plain | Hardware::Watchdog => "",
+            Hardware::Plain | Hardware::Watchdog | Hardware::Ganeti => "",
             Hardware::Xen => "GANTRY_TEST_SLOW_MACHINE=1 ",
         };
         // The machines have no systemd, which would normally provide /dev/net/tun.

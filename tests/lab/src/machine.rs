@@ -31,6 +31,8 @@ pub enum Hardware {
     Xen,
     /// Like `Plain`, with an emulated watchdog. Its kernel has only the modules for LVM and DRBD.
     Watchdog,
+    /// Like `Plain`, with the programs of Debian 13: Ganeti 3.1 and QEMU 10, but no Ceph or Xen.
+    Ganeti,
 }
 
 /// Machine N is `labN.example` at 192.0.2.N, and at 198.51.100.N for replication. It has the bridge
@@ -103,6 +105,13 @@ impl Machine {
         self.hardware
     }
 
+    /// Lets root log in to the other machines.
+    pub fn install_ssh_key(&self) {
+        let key = self.directory.path().join("key");
+        let install = "'umask 077; cat >/root/.ssh/id_ed25519'";
+        Shell::host().run(&format!("{} {install} <{}", self.launcher(), key.display()));
+    }
+
     /// Cuts the power by killing QEMU.
     pub fn power_off(&mut self) {
         if let Some(mut qemu) = self.qemu.take() {
@@ -161,6 +170,9 @@ impl Machine {
         }
         if self.hardware == Hardware::Watchdog {
             command.env("GANTRY_LAB_WATCHDOG", "1");
+        }
+        if self.hardware == Hardware::Ganeti {
+            command.env("GANTRY_LAB_GANETI", "1");
         }
         if directory.join("disk.qcow2").exists() {
             command.env("GANTRY_LAB_KEEP", "1");
