@@ -21,6 +21,9 @@
 	.set	BUFFER, 0x8000
 	.set	WANTED, 0x8200
 	.set	COM1, 0x3f8
+	.ifndef	BURST
+	.set	BURST, 16		# blocks for each timer tick; a power of two
+	.endif
 
 _start:
 	cld
@@ -67,7 +70,7 @@ write:
 	call	disk
 	movw	$text_ack, %si
 	call	say
-	testw	$15, %bp
+	testw	$BURST - 1, %bp
 	jnz	write
 	hlt				# yield the CPU until the next timer tick (18 per second)
 	jmp	write

@@ -17,10 +17,15 @@ async fn the_images_equal_their_sources() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/build.sh");
     let sizes = include_bytes!("../../guest/sizes.img").as_slice();
     let writer = include_bytes!("../../guest/writer.img").as_slice();
+    let slow_writer = include_bytes!("../../guest/slow_writer.img").as_slice();
     let busy = include_bytes!("../../guest/busy.img").as_slice();
-    for (name, image) in
-        [("tiny", TINY_GUEST_IMAGE), ("busy", busy), ("sizes", sizes), ("writer", writer)]
-    {
+    for (name, image) in [
+        ("tiny", TINY_GUEST_IMAGE),
+        ("busy", busy),
+        ("sizes", sizes),
+        ("writer", writer),
+        ("slow_writer", slow_writer),
+    ] {
         let command = Command::new("/bin/sh").arg(script).arg(name).arg(&built);
         RealRunner.run(command).await.expect("builds");
         let built = std::fs::read(&built).expect("was built");
