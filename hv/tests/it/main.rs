@@ -9,6 +9,7 @@ mod kvm_conformance;
 mod kvm_fixture;
 mod kvm_foreign_machines;
 mod kvm_guest;
+mod kvm_handover;
 mod kvm_isolation;
 mod kvm_machine;
 mod kvm_matrix;
