@@ -1,5 +1,6 @@
 //! Sample opcodes for tests: at least one of each kind, with a cluster that accepts it.
 
+pub(crate) mod adoption;
 pub(super) mod backups;
 pub(super) mod disks;
 pub(super) mod exports;

@@ -1,1 +1,101 @@
-//! Tests.
+//! Tests of what a cluster does and refuses during an adoption.
+
+use gantry_model::config::adoption::AdoptionChange;
+use gantry_model::config::adoption::GuestOwner::{Ganeti, Gantry};
+use gantry_model::config::disks::PORT_FIRST;
+use gantry_model::config::machine::Board;
+use gantry_model::opcodes::{OpCode, RebootType};
+use serde_json::json;
+
+use crate::fixture::{Fixture, node_id};
+use crate::samples::adoption::{change, hand_over, importing, on_trial};
+use crate::samples::disks::replace;
+use crate::samples::model::{modify, op};
+use crate::samples::{create, failover, grow, migrate, reboot, shutdown};
+
+fn is_with_ganeti(fixture: &Fixture) -> bool {
+    fixture.state.is_with_ganeti(fixture.instance().uuid)
+}
+
+#[test]
+fn nothing_changes_before_all_nodes_have_joined() {
+    assert!(importing().check_error(create()).1.contains("has not finished"));
+}
+
+#[test]
+fn a_guest_of_ganeti_is_neither_changed_nor_migrated() {
+    let ops: [OpCode; 3] =
+        [grow().into(), migrate().into(), modify(json!({ "beparams": { "vcpus": 2 } }))];
+    for op in ops {
+        let (_, text) = on_trial(Ganeti).check_error(op);
+        assert!(text.contains("still with Ganeti"), "{text}");
+    }
+}
+
+#[test]
+fn an_instance_is_ours_once_its_guest_has_moved_or_stopped() {
+    let ops: [OpCode; 4] = [
+        hand_over(Gantry).into(),
+        shutdown().into(),
+        reboot(RebootType::Full).into(),
+        failover().into(),
+    ];
+    for op in ops {
+        let mut fixture = on_trial(Ganeti);
+        fixture.run(op.clone());
+        assert!(!is_with_ganeti(&fixture), "{}", op.op_id());
+    }
+}
+
+#[test]
+fn what_ganeti_cannot_express_waits_for_the_commit() {
+    let ops = [
+        modify(json!({ "settings": { "protected": "yes" } })),
+        op("NETWORK_ADD", json!({ "network_name": "wide", "network": "10.0.0.0/8" })),
+        op("GROUP_ADD", json!({ "group_name": "b", "ndparams": { "shutdown_policy": "migrate" } })),
+    ];
+    for op in ops {
+        let mut fixture = on_trial(Gantry);
+        let (_, text) = fixture.check_error(op.clone());
+        assert!(text.contains("gantry adopt commit"), "{text}");
+        change(&mut fixture, AdoptionChange::Commit).unwrap();
+        fixture.run(op);
+    }
+}
+
+#[test]
+fn a_new_instance_is_one_that_ganeti_can_run() {
+    let fixture = on_trial(Gantry);
+    assert_eq!(fixture.instance().machine.board, Board::for_ganeti());
+    assert!(fixture.instance().disks[0].location.link().unwrap().is_ganeti_style());
+}
+
+#[test]
+fn a_new_secondary_node_gets_a_minor_of_its_own() {
+    let mut fixture = on_trial(Gantry);
+    let [kept, _] = fixture.instance().disks[0].location.link().unwrap().minors();
+    fixture.run(replace(json!({ "mode": "replace_new_secondary", "remote_node": "node1" })));
+    let link = fixture.instance().disks[0].location.link().unwrap();
+    assert_eq!(
+        link.ganeti_minors,
+        Some([(node_id(2), kept), (node_id(1), link.port - PORT_FIRST)])
+    );
+    assert!(fixture.state.ports_of_ganeti_minors().contains(&(PORT_FIRST + kept)));
+}
+
+#[test]
+fn an_adoption_ends_only_when_one_side_has_all_instances() {
+    for (owner, end) in [(Ganeti, AdoptionChange::Commit), (Gantry, AdoptionChange::HandBack)] {
+        let fault = change(&mut on_trial(owner), end).unwrap_err();
+        assert!(fault.message.ends_with("yet: web1"), "{fault}");
+    }
+}
+
+#[test]
+fn a_cluster_that_was_handed_back_accepts_no_change() {
+    let mut fixture = on_trial(Gantry);
+    fixture.run(hand_over(Ganeti));
+    change(&mut fixture, AdoptionChange::HandBack).unwrap();
+    let instance = fixture.instance().uuid;
+    change(&mut fixture, AdoptionChange::Owner { instance, owner: Gantry }).unwrap_err();
+}

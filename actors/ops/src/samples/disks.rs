@@ -1,10 +1,12 @@
 //! Sample opcodes for disks.
 
+use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::{DiskTemplate, ReplicaProblem};
 use gantry_model::opcodes::{InstanceCreate, OpCode};
 use gantry_model::params::HypervisorKind;
 use serde_json::{Value, json};
 
+use super::adoption::{hand_over, on_trial};
 use super::model::{modify, op};
 use super::{Sample, create, create_mirrored, shutdown, with_mirrored_down};
 use crate::fixture::{Fixture, node_id};
@@ -24,7 +26,7 @@ pub(crate) fn with_lvm() -> Fixture {
     fixture
 }
 
-fn one_disk(disk_template: DiskTemplate, mut op: InstanceCreate) -> InstanceCreate {
+pub(super) fn one_disk(disk_template: DiskTemplate, mut op: InstanceCreate) -> InstanceCreate {
     op.disks.truncate(1);
     InstanceCreate { disk_template, ..op }
 }
@@ -118,6 +120,7 @@ pub(super) fn all() -> Vec<Sample> {
         ),
         named("recreate elsewhere", op("INSTANCE_RECREATE_DISKS", anywhere), lost.clone()),
         named("resolve a split brain", op("INSTANCE_RESOLVE_SPLIT_BRAIN", keep), split),
+        named("adopt", hand_over(GuestOwner::Gantry).into(), on_trial(GuestOwner::Ganeti)),
         named("relocate", op("INSTANCE_RELOCATE", elsewhere), with_drbd()),
         named("move live", move_live(), with_kvm(Plain)),
         named("convert live", convert(File), with_kvm(Plain)),
