@@ -441,7 +441,7 @@ pub async fn a_lost_creation_is_resolved(fixture: &mut dyn StorageFixture) {
 /// Recovery tells whether a removal has happened.
 pub async fn a_lost_removal_is_resolved(fixture: &mut dyn StorageFixture) {
     let disk = create_disk(fixture).await;
-    let remove = DiskRemove { disk: disk.clone() };
+    let remove = DiskRemove { disk: disk.clone(), undoes_creation: false };
     let storage = fixture.storage();
     assert_eq!(storage.recover(DiskIntent::Remove(&remove)).await, Recovery::NotStarted);
     storage.remove(&disk).await.expect("removed");

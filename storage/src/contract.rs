@@ -252,6 +252,15 @@ pub trait Storage: Send + Sync + 'static {
     /// Any error means that the disk may still exist.
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>>;
 
+    /// Removes what [`Storage::create`] has created for a disk, if it has run at all. A backend
+    /// must override this if two disks can have the same volume name.
+    ///
+    /// # Errors
+    /// Those of [`Storage::remove`].
+    fn undo_create<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        self.remove(disk)
+    }
+
     /// Looks up a disk. Returns `None` if it does not exist.
     ///
     /// # Errors

@@ -253,6 +253,7 @@ impl Scripts<'_> {
             if self.find().await?.is_some() {
                 return self.clear(Marker::NotCreated).await;
             }
+            self.set(Marker::NotCreated).await?;
         } else {
             self.set(Marker::NotCreated).await?;
             // It stays attached, because a guest may be using it.
@@ -458,6 +459,13 @@ impl Storage for ExtStorage {
                 return Err(error);
             }
             scripts.clear(Marker::Claimed).await
+        })
+    }
+
+    fn undo_create<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            let is_ours = self.lock_and_load_scripts(disk).await?.has_completed_creation().await?;
+            if is_ours { self.remove(disk).await } else { Ok(()) }
         })
     }
 

@@ -104,6 +104,10 @@ impl Storage for ProviderRouter {
         self.by_disk(disk).remove(disk)
     }
 
+    fn undo_create<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        self.by_disk(disk).undo_create(disk)
+    }
+
     fn find<'a>(
         &'a self,
         disk: &'a Volume,

@@ -112,6 +112,20 @@ async fn a_failed_creation_does_not_remove_a_volume_that_is_attached_elsewhere()
 }
 
 #[tokio::test]
+async fn undoing_a_creation_that_never_arrived_keeps_the_volume_of_another_disk() {
+    let (dir, storage) = provider().await;
+    storage.undo_create(&disk_named_root(2)).await.unwrap();
+    assert!(dir.path().join("root").exists());
+}
+
+#[tokio::test]
+async fn undoing_a_creation_removes_its_volume() {
+    let (dir, storage) = provider().await;
+    storage.undo_create(&disk_named_root(1)).await.unwrap();
+    assert!(!dir.path().join("root").exists());
+}
+
+#[tokio::test]
 async fn removing_a_snapshot_keeps_its_origin() {
     let (dir, storage) = provider().await;
     let snapshots = storage.capabilities().snapshot.unwrap();

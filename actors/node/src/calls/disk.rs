@@ -93,7 +93,11 @@ impl CallHandler for DiskRemove {
             disk_links::remove(env, &self.disk).await;
             let detached = storage.detach(&self.disk).await;
             detached.map_err(|error| disk_fault(&error, &attempted))?;
-            let removed = storage.remove(&self.disk).await;
+            let removed = if self.undoes_creation {
+                storage.undo_create(&self.disk).await
+            } else {
+                storage.remove(&self.disk).await
+            };
             env.resources_changed.notify_one();
             removed.map_err(|error| disk_fault(&error, &attempted))?;
             Ok(CallOutcome::default())

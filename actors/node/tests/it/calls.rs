@@ -271,7 +271,8 @@ fn backend_errors_reach_the_caller() {
         let mut outside = disk(&fixture);
         outside.location =
             gantry_model::config::DiskLocation::File { path: "/etc/passwd".to_owned() };
-        let fault = node.call_err(&message(1, DiskRemove { disk: outside })).await;
+        let fault =
+            node.call_err(&message(1, DiskRemove { disk: outside, undoes_creation: false })).await;
         assert_eq!(fault.code, FaultCode::WrongInput);
         assert!(fault.one_line().contains("/etc/passwd"), "{}", fault.one_line());
         let huge = gantry_model::config::Volume { size: MiB(1 << 40), ..disk(&fixture) };
@@ -343,7 +344,8 @@ fn idle_actors_are_passivated_and_reactivated() {
         node.call_ok(&create).await;
         assert!(node.system.is_live(&path));
         eventually("it is passivated", || !node.system.is_live(&path)).await;
-        node.call_ok(&message(2, DiskRemove { disk: disk(&fixture) })).await;
+        node.call_ok(&message(2, DiskRemove { disk: disk(&fixture), undoes_creation: false }))
+            .await;
     });
 }
 
@@ -356,11 +358,14 @@ fn a_disk_is_removed_when_its_guest_has_ended_and_not_before() {
         let mut with_disk = start(1);
         with_disk.spec.disks.push(disk(&fixture));
         node.call_ok(&message(2, with_disk)).await;
-        let fault = node.call_err(&message(3, DiskRemove { disk: disk(&fixture) })).await;
+        let fault = node
+            .call_err(&message(3, DiskRemove { disk: disk(&fixture), undoes_creation: false }))
+            .await;
         assert_eq!(fault.code, FaultCode::WrongState, "{fault:?}");
         assert_eq!(fixture.store.disks().await.expect("readable").len(), 1);
         node.call_ok(&message(4, stop(1_000))).await;
-        node.call_ok(&message(5, DiskRemove { disk: disk(&fixture) })).await;
+        node.call_ok(&message(5, DiskRemove { disk: disk(&fixture), undoes_creation: false }))
+            .await;
         assert_eq!(fixture.store.disks().await.expect("readable"), []);
         fixture.assert_no_violation().await;
     });

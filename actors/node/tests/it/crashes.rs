@@ -513,7 +513,10 @@ fn an_effect_that_was_undone_is_not_done_again() {
 
         // The job rolls back in a new master term, without resending the first step.
         let node = fixture.boot().await;
-        let mut undo = resent_message(&message(1, DiskRemove { disk: disk(&fixture) }));
+        let mut undo = resent_message(&message(
+            1,
+            DiskRemove { disk: disk(&fixture), undoes_creation: false },
+        ));
         undo.step.direction = gantry_model::jobs::steps::Direction::Undo;
         node.call_ok(&undo).await;
         assert_eq!(node.call_err(&create).await.code, FaultCode::StaleToken);

@@ -58,7 +58,7 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
     let hypervisor = HypervisorKind::Fake;
     let calls: Vec<NodeCall> = vec![
         new_disk(&disk(fixture)).into(),
-        DiskRemove { disk: disk(fixture) }.into(),
+        DiskRemove { disk: disk(fixture), undoes_creation: false }.into(),
         DiskWriteImage { disk: disk(fixture), image: image.clone() }.into(),
         DiskWipe { disk: disk(fixture), offset: MiB(0), size: MiB(1) }.into(),
         DiskGrow { disk: grown_disk(fixture) }.into(),

@@ -67,12 +67,15 @@ fn a_creation_that_timed_out_has_an_unknown_outcome_and_is_not_overtaken() {
 
         // The removal would find nothing to remove, and the disk would appear afterwards.
         kill(&node, storage_path(NODE, DiskTemplate::Fake)).await;
-        let fault = node.call_err(&message(2, DiskRemove { disk: disk(&fixture) })).await;
+        let fault = node
+            .call_err(&message(2, DiskRemove { disk: disk(&fixture), undoes_creation: false }))
+            .await;
         assert_eq!(fault.code, FaultCode::OutcomeUnknown, "{fault:?}");
         assert!(fault.one_line().contains("trying to create disk 0"), "{fault:?}");
 
         set_outage(&fixture, None);
-        node.call_ok(&message(3, DiskRemove { disk: disk(&fixture) })).await;
+        node.call_ok(&message(3, DiskRemove { disk: disk(&fixture), undoes_creation: false }))
+            .await;
         assert_eq!(list_disks(&fixture).await, []);
         fixture.assert_no_violation().await;
     });

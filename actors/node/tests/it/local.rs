@@ -171,7 +171,11 @@ fn an_instance_whose_disk_is_removed_is_forgotten_at_once() {
         assert_eq!(list(&node).await.guests.len(), 1);
         let disk = disk(&fixture);
         assert_eq!(disk.instance, WEB1);
-        node.call_ok(&message(3, gantry_model::rpc::calls::DiskRemove { disk })).await;
+        node.call_ok(&message(
+            3,
+            gantry_model::rpc::calls::DiskRemove { disk, undoes_creation: false },
+        ))
+        .await;
         assert_eq!(list(&node).await.guests, []);
     });
 }

@@ -175,6 +175,6 @@ async fn a_real_guest_outlives_its_agent() {
     wait_until("its end is reported", || pid(&leader).is_none()).await;
     let process = ProcessIdentity::from_pid(before.expect("it ran")).expect("proc");
     assert!(process.is_none(), "{process:?}");
-    agent.call_ok(6, DiskRemove { disk }).await;
+    agent.call_ok(6, DiskRemove { disk, undoes_creation: false }).await;
     agent.stop().await;
 }

@@ -115,9 +115,15 @@ fn remove_disk_steps(
         } else {
             format!("remove the replica of disk {index}")
         };
-        Step::new(name, StepAction::call(node, DiskRemove { disk: instance.volume(disk, node) }))
-            .may_fail_if(ignored)
-            .with_failure_hint(DISK_HINT)
+        Step::new(
+            name,
+            StepAction::call(
+                node,
+                DiskRemove { disk: instance.volume(disk, node), undoes_creation: false },
+            ),
+        )
+        .may_fail_if(ignored)
+        .with_failure_hint(DISK_HINT)
     })
 }
 

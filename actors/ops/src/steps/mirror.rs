@@ -272,7 +272,7 @@ impl Replicas {
 /// shows the disk's UUID, which is part of the volume's name in every storage backend.
 pub(crate) fn discard_step(what: &str, node: NodeUuid, disk: Volume) -> Step {
     let name = format!("remove {what} {} ({})", disk.index, disk.uuid);
-    Step::new(name, StepAction::call(node, DiskRemove { disk })).may_fail()
+    Step::new(name, StepAction::call(node, DiskRemove { disk, undoes_creation: false })).may_fail()
 }
 
 pub(crate) fn set_role_action(node: NodeUuid, disk: &Volume, role: MirrorRole) -> StepAction {

@@ -50,7 +50,7 @@ fn step(name: String, action: StepAction, undo: Option<StepAction>) -> Step {
 
 /// Creates a disk. The undo action removes it.
 pub(super) fn create(index: u32) -> Step {
-    let undo = call(DiskRemove { disk: volume(index) });
+    let undo = call(DiskRemove { disk: volume(index), undoes_creation: true });
     let owner = instance_name(1);
     let create = call(DiskCreate { disk: volume(index), owner });
     step(format!("create disk {index}"), create, Some(undo))

@@ -32,6 +32,9 @@ pub struct Allocation {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskRemove {
     pub disk: Volume,
+    /// Whether this undoes a [`DiskCreate`], which may never have reached the node. A volume
+    /// that the node has not created then stays, even if it has the disk's name.
+    pub undoes_creation: bool,
 }
 
 /// Copies an image to the start of a disk and flushes it.

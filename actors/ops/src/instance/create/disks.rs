@@ -308,7 +308,7 @@ pub(crate) fn create_disk_step(instance: &Instance, node: &Node, disk: &Disk) ->
     let disk = instance.volume(disk, node.uuid);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     Step::new(format!("create disk {}", disk.index), StepAction::call(node.uuid, create))
-        .undone_by(StepAction::call(node.uuid, DiskRemove { disk }))
+        .undone_by(StepAction::call(node.uuid, DiskRemove { disk, undoes_creation: true }))
 }
 
 /// Returns the step that adopts an existing volume. Its undo restores the volume's old name.

@@ -120,7 +120,10 @@ fn removal_steps(copy: &Instance) -> Vec<Step> {
     for node in copy.nodes() {
         for disk in copy.volumes(node) {
             let name = format!("remove disk {}", disk.index);
-            steps.push(Step::new(name, StepAction::call(node, DiskRemove { disk })));
+            steps.push(Step::new(
+                name,
+                StepAction::call(node, DiskRemove { disk, undoes_creation: false }),
+            ));
         }
     }
     steps.push(Step::new(format!("remove instance {}", copy.name), remove_action(copy)).settles());

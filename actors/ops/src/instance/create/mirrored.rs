@@ -70,7 +70,7 @@ pub(crate) fn create_replica_step(instance: &Instance, node: NodeUuid, disk: &Di
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     let create = StepAction::call(node, create);
     Step::new(format!("create the replica of disk {}", disk.index), create)
-        .undone_by(StepAction::call(node, DiskRemove { disk }))
+        .undone_by(StepAction::call(node, DiskRemove { disk, undoes_creation: true }))
 }
 
 /// Returns the job log line which reports that the replicas are in sync.

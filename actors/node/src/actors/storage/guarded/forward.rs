@@ -144,6 +144,11 @@ impl Storage for GuardedStorage {
         forward!(self, command, [disk], |backend| backend.remove(&disk).await)
     }
 
+    fn undo_create<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a> {
+        let command = slow_attachment_change("remove", disk, Attachment::Detached);
+        forward!(self, command, [disk], |backend| backend.undo_create(&disk).await)
+    }
+
     fn find<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a, Option<DiskInfo>> {
         let command = disk_query("look up", disk);
         forward!(self, command, [disk], |backend| backend.find(&disk).await)
