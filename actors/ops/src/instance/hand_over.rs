@@ -55,7 +55,7 @@ impl LogicalUnit for InstanceHandOver {
         let spec = guest::spec(state, instance, instance.run_epoch)?;
         let mut calls = guest::stop_leftovers_steps(state, facts, instance);
         match guest::reported_guest(facts, instance, node)? {
-            Some(report) if report.state.has_ended() => {
+            Some(report) if report.state.is_off() => {
                 calls.extend(guest::clean_up_steps(&spec, node));
             }
             Some(_) => {

@@ -17,10 +17,14 @@ impl CallHandler for InstanceChangeOwner {
         async move {
             let Self { spec, owner } = self;
             let attempted = format!("hand instance {} over to {owner}", spec.name);
-            if !refuse_second_guest(env, spec, &attempted).await? {
+            refuse_second_guest(env, spec, &attempted).await?;
+            let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
+            let report = hypervisor.query(spec.instance).await;
+            let report = report.map_err(|error| guest_fault(&error, &attempted))?;
+            // A guest that has only been sent away is in the middle of an earlier handover.
+            if report.is_none_or(|report| report.state.is_off()) {
                 return Ok(CallOutcome::default());
             }
-            let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
             let Some(handover) = hypervisor.capabilities().handover else {
                 let text = "this node was not adopted from Ganeti";
                 return Err(Fault::new(FaultCode::WrongState, text).context(attempted));
