@@ -124,6 +124,22 @@ pub(crate) async fn silence() -> Result<(), AdoptError> {
     Ok(())
 }
 
+/// Removes the master IP that Ganeti has added. Gantry would never move a permanent address. A
+/// site's own script needs nothing, because both programs run it.
+pub(crate) async fn release_master_ip(config: &Config) -> Result<(), AdoptError> {
+    let cluster = &config.cluster;
+    if cluster.use_external_mip_script {
+        return Ok(());
+    }
+    let ip = cluster.master_ip.to_string();
+    for line in run_program(&["ip", "-oneline", "address", "show", "to", &ip]).await?.lines() {
+        if let [_, interface, _, address, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
+            run_program(&["ip", "address", "delete", address, "dev", interface]).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Undoes [`silence`] and [`drain_queue`].
 pub(crate) async fn revive() -> Result<(), AdoptError> {
     if Path::new(DRAIN_FLAG).exists() {

@@ -120,10 +120,10 @@ pub(crate) async fn answer(envelope: Envelope) -> Result<Value, AdoptError> {
                 .map_err(failed_to("join"))?;
         }
         Request::StartGantry => {
-            drop(run_program(&["systemctl", "enable", "--now", "gantry"]).await?)
+            run_program(&["systemctl", "enable", "--now", "gantry"]).await?;
         }
         Request::FindGaneti => {
-            drop(ganeti_host().list_guests(&[]).await.map_err(failed_to("find Ganeti"))?)
+            ganeti_host().list_guests(&[]).await.map_err(failed_to("find Ganeti"))?;
         }
         Request::Leave { keeps_stage } => {
             let warning = leave(cluster, joined).await?;

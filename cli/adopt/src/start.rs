@@ -154,6 +154,7 @@ async fn form_cluster(
 ) -> Result<(), CommandError> {
     ctx.print_line(&format!("Starting Gantry on {}", nodes.local.name))?;
     if !state_dir().has_node() {
+        ganeti::release_master_ip(nodes.config).await?;
         let created = gantry_daemon::init_with(&state_dir(), import.first_entry).await;
         created.map_err(failed_to("create the cluster"))?;
     }
