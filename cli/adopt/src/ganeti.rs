@@ -20,13 +20,13 @@ use crate::config::format::Config;
 use crate::error::{AdoptError, failed_to};
 
 pub(crate) const DATA_DIR: &str = "/var/lib/ganeti";
-/// Our files. Gantry's own state directory is moved away at the end of a hand-back.
-pub(crate) const ADOPTION_DIR: &str = "/var/lib/ganeti/gantry";
+/// Our files. Gantry's state directory is moved away in a hand-back, and Ganeti's is not root's.
+pub(crate) const ADOPTION_DIR: &str = "/var/lib/gantry-adoption";
 pub(crate) const STORAGE_PATHS: &str = "/etc/ganeti/file-storage-paths";
 const CONFIG: &str = "/var/lib/ganeti/config.data";
-const ADOPTED_CONFIG: &str = "/var/lib/ganeti/gantry/config.data.adopted";
+const ADOPTED_CONFIG: &str = "/var/lib/ganeti/config.data.adopted";
 const CERTIFICATE: &str = "/var/lib/ganeti/server.pem";
-const HIDDEN_CERTIFICATE: &str = "/var/lib/ganeti/gantry/server.pem";
+const HIDDEN_CERTIFICATE: &str = "/var/lib/ganeti/server.pem.disabled-by-gantry";
 const MASTER_NAME: &str = "/var/lib/ganeti/ssconf_master_node";
 const QUEUE_DIR: &str = "/var/lib/ganeti/queue";
 const LAST_JOB: &str = "/var/lib/ganeti/queue/serial";
@@ -110,7 +110,6 @@ pub(crate) fn is_silenced() -> bool {
 
 /// Stops all daemons, so that none can start again. Guests and DRBD keep running.
 pub(crate) async fn silence() -> Result<(), AdoptError> {
-    create_adoption_dir()?;
     move_if_present(CRONTAB, DISABLED_CRONTAB)?;
     move_if_present(CERTIFICATE, HIDDEN_CERTIFICATE)?;
     // A service manager would miss the daemons that the watcher has started.
