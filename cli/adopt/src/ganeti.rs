@@ -146,7 +146,12 @@ pub(crate) async fn revive() -> Result<(), AdoptError> {
     }
     move_if_present(HIDDEN_CERTIFICATE, CERTIFICATE)?;
     move_if_present(DISABLED_CRONTAB, CRONTAB)?;
-    run_program(&[DAEMON_UTIL, "start-all"]).await.map(drop)
+    // Without systemd, Ganeti cannot start its daemons if some of them run already.
+    if run_program(&[DAEMON_UTIL, "start-all"]).await.is_err() {
+        run_program(&[DAEMON_UTIL, "stop-all"]).await?;
+        run_program(&[DAEMON_UTIL, "start-all"]).await?;
+    }
+    Ok(())
 }
 
 /// Names the master for which the node votes.

@@ -238,14 +238,15 @@ async fn start_ganeti(
     // The master starts only once most nodes vote for it.
     nodes.ask_all::<()>(&nodes.without_local(&online), |_| Request::Revive).await?;
     nodes.ask::<()>(nodes.local, Request::Revive).await?;
-    // This is the first job, so it also shows that the master has accepted the configuration.
-    run_program(&["gnt-cluster", "redist-conf"]).await?;
+    // This shows that the master has accepted the configuration. A filter could reject any job.
+    run_program(&["gnt-node", "list", "-o", "name"]).await?;
 
-    let activate = to_command(&["gnt-cluster", "activate-master-ip"]);
-    for command in [&activate].into_iter().chain(&release.commands) {
+    let first =
+        ["redist-conf", "activate-master-ip"].map(|verb| to_command(&["gnt-cluster", verb]));
+    for command in first.iter().chain(&release.commands) {
         let words: Vec<&str> = command.iter().map(String::as_str).collect();
         if let Err(error) = run_program(&words).await {
-            ctx.warn(&format!("Warning: {error}"))?;
+            ctx.warn(&format!("Warning: run `{}` yourself: {error}", words.join(" ")))?;
         }
     }
     Ok(())
