@@ -57,10 +57,13 @@ pub(crate) fn read_config() -> Result<Config, AdoptError> {
     Config::parse(&bytes).map_err(|finding| AdoptError(format!("{CONFIG} is refused at {finding}")))
 }
 
-pub(crate) fn read_master_name() -> Result<String, AdoptError> {
+pub(crate) fn require_master(expected: &NodeName) -> Result<(), AdoptError> {
     let text =
         std::fs::read_to_string(MASTER_NAME).map_err(failed_to(format!("read {MASTER_NAME}")))?;
-    Ok(text.trim().to_owned())
+    match text.trim() {
+        master if master == expected.as_str() => Ok(()),
+        master => Err(AdoptError(format!("it takes {master} for Ganeti's master"))),
+    }
 }
 
 pub(crate) fn read_last_job() -> Result<JobId, AdoptError> {

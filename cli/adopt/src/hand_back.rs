@@ -26,6 +26,8 @@ use crate::{cluster, trial};
 /// Everything that is needed to start Ganeti once the cluster has ended.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Release {
+    /// Which adoption it ends; see [`journal::read_serial`].
+    serial: u64,
     /// The nodes that are online.
     nodes: Vec<NodeName>,
     /// The new `config.data`; `None` if Gantry has changed nothing.
@@ -79,8 +81,9 @@ fn no_adoption() -> CommandError {
 }
 
 fn unchanged(nodes: &Nodes<'_>) -> Release {
+    let serial = nodes.config.serial_no;
     let nodes = nodes.online().into_iter().map(|node| node.name.clone()).collect();
-    Release { nodes, config: None, last_job: JobId(0), commands: Vec::new() }
+    Release { serial, nodes, config: None, last_job: JobId(0), commands: Vec::new() }
 }
 
 async fn end_cluster(
@@ -118,6 +121,7 @@ async fn end_cluster(
     commands
         .extend(stopped.iter().map(|name| to_command(&["gnt-instance", "startup", name.as_str()])));
     Ok(Release {
+        serial: journal::read_serial()?.unwrap_or(nodes.config.serial_no),
         nodes: trial::list_online_nodes(&inventory),
         config: Some(render_config(ctx, nodes, &inventory).await?),
         last_job: inventory.last_job,
@@ -220,7 +224,10 @@ async fn start_ganeti(
 ) -> Result<(), CommandError> {
     let online = nodes.named(&release.nodes);
     ctx.print_line("Stopping Gantry on all nodes")?;
-    let leave = |node: &Node| Request::Leave { keeps_stage: node.uuid == nodes.local.uuid };
+    let leave = |node: &Node| Request::Leave {
+        serial: release.serial,
+        keeps_stage: node.uuid == nodes.local.uuid,
+    };
     for (node, warning) in online.iter().zip(nodes.ask_all::<Option<String>>(&online, leave).await?)
     {
         if let Some(warning) = warning {
@@ -239,7 +246,9 @@ async fn start_ganeti(
     nodes.ask_all::<()>(&nodes.without_local(&online), |_| Request::Revive).await?;
     nodes.ask::<()>(nodes.local, Request::Revive).await?;
     // This shows that the master has accepted the configuration. A filter could reject any job.
-    run_program(&["gnt-node", "list", "-o", "name"]).await?;
+    if ganeti::require_master(&nodes.local.name).is_ok() {
+        run_program(&["gnt-node", "list", "-o", "name"]).await?;
+    }
 
     let first =
         ["redist-conf", "activate-master-ip"].map(|verb| to_command(&["gnt-cluster", verb]));

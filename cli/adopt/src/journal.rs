@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable::{self, FileLock};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::config::import::RunningGuests;
@@ -34,9 +35,7 @@ fn path() -> PathBuf {
 }
 
 pub(crate) fn read_stage() -> Result<Option<Stage>, AdoptError> {
-    let attempt = || format!("read {}", path().display());
-    let bytes = durable::read(&path()).map_err(failed_to(attempt()))?;
-    bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose().map_err(failed_to(attempt()))
+    read_json(&path())
 }
 
 pub(crate) fn remove_stage() -> Result<(), AdoptError> {
@@ -44,6 +43,32 @@ pub(crate) fn remove_stage() -> Result<(), AdoptError> {
         return Ok(());
     }
     durable::remove(&path()).map_err(failed_to(format!("remove {}", path().display())))
+}
+
+fn serial_path() -> PathBuf {
+    Path::new(ganeti::ADOPTION_DIR).join("serial")
+}
+
+/// The serial number of the last configuration for which this node was silenced. All adoptions of
+/// a cluster have its UUID, so only this tells them apart.
+pub(crate) fn read_serial() -> Result<Option<u64>, AdoptError> {
+    read_json(&serial_path())
+}
+
+pub(crate) fn write_serial(serial: u64) -> Result<(), AdoptError> {
+    ganeti::create_adoption_dir()?;
+    write_json(&serial_path(), &serial)
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, AdoptError> {
+    let attempt = || format!("read {}", path.display());
+    let bytes = durable::read(path).map_err(failed_to(attempt()))?;
+    bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose().map_err(failed_to(attempt()))
+}
+
+fn write_json(path: &Path, value: &impl Serialize) -> Result<(), AdoptError> {
+    let write = || durable::write(path, &serde_json::to_vec(value)?);
+    write().map_err(failed_to(format!("write {}", path.display())))
 }
 
 impl Journal {
@@ -56,7 +81,6 @@ impl Journal {
     }
 
     pub(crate) fn enter(&self, stage: &Stage) -> Result<(), AdoptError> {
-        let write = || durable::write(&path(), &serde_json::to_vec(stage)?);
-        write().map_err(failed_to(format!("write {}", path().display())))
+        write_json(&path(), stage)
     }
 }

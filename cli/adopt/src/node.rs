@@ -53,7 +53,11 @@ impl Envelope {
 pub(crate) enum Request {
     /// Changes nothing. Answers with [`inspect::NodeSurvey`].
     Inspect(Inspection),
-    Silence,
+    /// Refused if Ganeti has another master by now. `serial` is that of its configuration.
+    Silence {
+        master: NodeName,
+        serial: u64,
+    },
     /// Records what Ganeti has left running, and copies its lists, users and keys.
     Prepare {
         guests: Vec<GanetiGuest>,
@@ -70,6 +74,7 @@ pub(crate) enum Request {
     FindGaneti,
     /// Stops Gantry for good. Answers with a warning, if there is one.
     Leave {
+        serial: u64,
         keeps_stage: bool,
     },
     /// `config` is only for master candidates.
@@ -110,7 +115,11 @@ pub(crate) async fn answer(envelope: Envelope) -> Result<Value, AdoptError> {
     }
     match request {
         Request::Inspect(inspection) => return Ok(json!(inspect::run(inspection).await?)),
-        Request::Silence => ganeti::silence().await?,
+        Request::Silence { master, serial } => {
+            ganeti::require_master(&master)?;
+            journal::write_serial(serial)?;
+            ganeti::silence().await?;
+        }
         Request::Prepare { guests, replicas } => prepare(&guests, &replicas)?,
         Request::HasJoined => return Ok(json!(joined.is_some())),
         Request::Join { token, address } => {
@@ -125,7 +134,12 @@ pub(crate) async fn answer(envelope: Envelope) -> Result<Value, AdoptError> {
         Request::FindGaneti => {
             ganeti_host().list_guests(&[]).await.map_err(failed_to("find Ganeti"))?;
         }
-        Request::Leave { keeps_stage } => {
+        Request::Leave { serial, .. } if journal::read_serial()? > Some(serial) => {
+            return Err(AdoptError(
+                "it has been adopted again since this hand-back began".to_owned(),
+            ));
+        }
+        Request::Leave { keeps_stage, .. } => {
             let warning = leave(cluster, joined).await?;
             if !keeps_stage {
                 journal::remove_stage()?;

@@ -120,7 +120,9 @@ async fn silence_ganeti(ctx: &mut Context<'_>) -> Result<RunningGuests, CommandE
     let config = ganeti::read_config()?;
     let nodes = Nodes::new(&config)?;
     let online = nodes.online();
-    nodes.ask_all::<()>(&nodes.without_local(&online), |_| Request::Silence).await?;
+    journal::write_serial(config.serial_no)?;
+    let silence = Request::Silence { master: nodes.local.name.clone(), serial: config.serial_no };
+    nodes.ask_all::<()>(&nodes.without_local(&online), |_| silence.clone()).await?;
     ctx.print_line("Checking the cluster again")?;
     let survey = check::survey(&nodes).await?;
     if !survey.report.obstacles.is_empty() {

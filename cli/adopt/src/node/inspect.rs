@@ -21,8 +21,8 @@ use tokio::net::UdpSocket;
 use super::{drbd, ganeti_host, gateway, lvm, state_dir};
 use crate::config::import::RunningGuests;
 use crate::error::{AdoptError, failed_to};
-use crate::ganeti;
 use crate::report::{Finding, Report};
+use crate::{ganeti, journal};
 
 /// A datagram can be lost, and the master may be busy. More attempts only delay the error.
 const PROBES_MAX: u32 = 10;
@@ -86,9 +86,12 @@ async fn check_installation(
     inspection: &Inspection,
     report: &mut Report,
 ) -> Result<(), AdoptError> {
-    let master = ganeti::read_master_name()?;
-    if master != inspection.master.as_str() {
-        report.obstacle(node, format!("it takes {master} for Ganeti's master"));
+    report.require(node, ganeti::require_master(&inspection.master));
+    if inspection.name != inspection.master && journal::read_stage()?.is_some() {
+        report.obstacle(
+            node,
+            "an earlier adoption has not ended; run `gantry adopt hand-back` there",
+        );
     }
     let state_dir = state_dir();
     if state_dir.has_node() || state_dir.has_log() || state_dir.has_journal() {
