@@ -37,10 +37,21 @@ pub(crate) struct Release {
     commands: Vec<Vec<String>>,
 }
 
+impl Release {
+    fn leave_out(&mut self, lost: &[NodeName]) {
+        for name in self.nodes.extract_if(.., |name| lost.contains(name)) {
+            let set_offline =
+                ["gnt-node", "modify", "--force", "--auto-promote", "-Oyes", name.as_str()];
+            self.commands.insert(0, to_command(&set_offline));
+        }
+    }
+}
+
 pub(crate) async fn run(
     ctx: &mut Context<'_>,
     force: bool,
     restart: bool,
+    lost: &[NodeName],
 ) -> Result<(), CommandError> {
     cluster::require_local(ctx)?;
     let is_adopted = journal::read_stage()?.is_some()
@@ -50,6 +61,7 @@ pub(crate) async fn run(
     }
     let config = ganeti::read_config()?;
     let nodes = Nodes::new(&config)?;
+    check_lost(&nodes, lost).await?;
     let journal = Journal::lock()?;
     let stage = journal::read_stage()?;
     if !force && !matches!(stage, Some(Stage::Releasing(_))) {
@@ -59,19 +71,37 @@ pub(crate) async fn run(
         );
         confirm_or_abort(ctx, &question, "Hand the cluster back").await?;
     }
-    let release = match stage {
+    let mut release = match stage {
         Some(Stage::Releasing(release)) => release,
         Some(Stage::Silencing | Stage::Forming { .. }) => unchanged(&nodes),
-        Some(Stage::Opened) | None => end_cluster(ctx, &nodes, stage.is_some(), restart).await?,
+        Some(Stage::Opened) | None => {
+            end_cluster(ctx, &nodes, stage.is_some(), restart, lost).await?
+        }
     };
+    release.leave_out(lost);
     journal.enter(&Stage::Releasing(release.clone()))?;
     let started = start_ganeti(ctx, &nodes, &release).await;
     started.map_err(|error| {
-        error.hint("the guests keep running; `gantry adopt hand-back` continues")
+        error
+            .hint("the guests keep running; `gantry adopt hand-back` continues")
+            .hint("if a node has failed, switch it off and name it with --lost-node")
     })?;
     journal::remove_stage()?;
     ctx.set_document(json!({ "master": nodes.local.name }));
     ctx.print_line("Ganeti is in charge again. Run `gnt-cluster verify`.")
+}
+
+/// Refuses to leave out a node that answers, because Gantry would keep running there.
+async fn check_lost(nodes: &Nodes<'_>, lost: &[NodeName]) -> Result<(), CommandError> {
+    for name in lost {
+        let problem = match nodes.named(std::slice::from_ref(name)).pop() {
+            None => "is not the full name of a node",
+            Some(node) if nodes.ask::<bool>(node, Request::HasJoined).await.is_ok() => "answers",
+            Some(_) => continue,
+        };
+        return Err(CommandError::argument(format!("--lost-node: {name} {problem}")));
+    }
+    Ok(())
 }
 
 fn no_adoption() -> CommandError {
@@ -91,6 +121,7 @@ async fn end_cluster(
     nodes: &Nodes<'_>,
     has_begun_here: bool,
     restart: bool,
+    lost: &[NodeName],
 ) -> Result<Release, CommandError> {
     let inventory = cluster::query(ctx).await?;
     let mut stopped = Vec::new();
@@ -102,16 +133,25 @@ async fn end_cluster(
                 "the adoption has not finished; run this on Ganeti's master",
             ));
         }
-        Some(AdoptionPhase::HandedBack) => {}
+        Some(AdoptionPhase::HandedBack) => {
+            let by = inventory.adoption.as_ref().and_then(|known| known.handed_back_by.as_ref());
+            if let Some(other) = by.filter(|by| **by != nodes.local.name && !lost.contains(by)) {
+                return Err(CommandError::failure(format!(
+                    "the hand-back has begun on {other}; continue it there"
+                )));
+            }
+        }
         Some(AdoptionPhase::Trial) => {
             check_nodes(nodes, &inventory).await?;
             render_config(ctx, nodes, &inventory).await?;
-            let returned = return_guests(ctx, &inventory, restart, &mut stopped).await;
+            let returned =
+                return_guests(ctx, &inventory, &nodes.local.name, restart, &mut stopped).await;
             returned.map_err(|mut error| {
                 if !stopped.is_empty() {
-                    error = error.hint(format!("these instances were shut down: {}", join_names(&stopped)));
+                    error = error
+                        .hint(format!("these instances were shut down: {}", join_names(&stopped)));
                 }
-                error.hint("Gantry is still in charge; repeat this command, or take the guests again with `gantry adopt start`")
+                error.hint("`gantry adopt status` says who has which guest, and what to do next")
             })?;
         }
     }
@@ -164,6 +204,7 @@ async fn render_config(
 async fn return_guests(
     ctx: &mut Context<'_>,
     inventory: &ClusterInventory,
+    master: &NodeName,
     restart: bool,
     stopped: &mut Vec<InstanceName>,
 ) -> Result<(), CommandError> {
@@ -178,7 +219,7 @@ async fn return_guests(
         }
         for instance in inventory.instances.iter().filter(|known| remaining.contains(&known.name)) {
             let name = &instance.name;
-            ctx.print_line(&format!("Shutting down {name}"))?;
+            ctx.print_line(&format!("Shutting down {name}, for up to two minutes"))?;
             if instance.admin_state == AdminState::Up {
                 stopped.push(name.clone());
             }
@@ -187,7 +228,7 @@ async fn return_guests(
         }
         cluster::move_guests(ctx, GuestOwner::Ganeti).await?;
     }
-    cluster::change(ctx, AdoptionChange::HandBack).await
+    cluster::change(ctx, AdoptionChange::HandBack { by: master.clone() }).await
 }
 
 /// Ganeti has to make these changes itself, because they need other keys on the nodes.

@@ -30,7 +30,9 @@ pub async fn run(ctx: &mut Context<'_>, action: AdoptAction) -> Result<(), Comma
         AdoptAction::Check => check::run(ctx).await,
         AdoptAction::Start { force } => start::run(ctx, force).await,
         AdoptAction::Status => trial::show_status(ctx).await,
-        AdoptAction::HandBack { force, restart } => hand_back::run(ctx, force, restart).await,
+        AdoptAction::HandBack { force, restart, lost_nodes } => {
+            hand_back::run(ctx, force, restart, &lost_nodes).await
+        }
         AdoptAction::Commit { force } => trial::commit(ctx, force).await,
         AdoptAction::Serve => node::serve(ctx).await,
     }

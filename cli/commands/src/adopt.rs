@@ -3,6 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::tools::AdoptAction;
+use gantry_model::names::NodeName;
 
 /// Commands that take over a Ganeti cluster.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -45,6 +46,9 @@ pub(crate) enum AdoptCommand {
         /// Shut down the guests that cannot move live, and let Ganeti start them
         #[arg(long)]
         restart: bool,
+        /// Continue without a node that has failed midway and is switched off; can be repeated
+        #[arg(long = "lost-node", value_name = "NODE")]
+        lost_nodes: Vec<NodeName>,
     },
     /// Give up the way back to Ganeti, and allow all of Gantry's features
     ///
@@ -69,7 +73,9 @@ impl AdoptCommand {
             Self::Check => AdoptAction::Check,
             Self::Start { force } => AdoptAction::Start { force },
             Self::Status => AdoptAction::Status,
-            Self::HandBack { force, restart } => AdoptAction::HandBack { force, restart },
+            Self::HandBack { force, restart, lost_nodes } => {
+                AdoptAction::HandBack { force, restart, lost_nodes }
+            }
             Self::Commit { force } => AdoptAction::Commit { force },
             Self::Serve => AdoptAction::Serve,
         };

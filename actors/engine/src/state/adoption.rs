@@ -43,6 +43,7 @@ impl ClusterState {
                     phase: AdoptionPhase::Importing,
                     with_ganeti: BTreeSet::new(),
                     parameters: parameters.clone(),
+                    handed_back_by: None,
                 }));
             }
             (AdoptionChange::Open { filters }, Some(AdoptionPhase::Importing)) => {
@@ -58,9 +59,12 @@ impl ClusterState {
                 self.check_settled(GuestOwner::Gantry)?;
                 self.adoption = None;
             }
-            (AdoptionChange::HandBack, Some(AdoptionPhase::Trial)) => {
+            (AdoptionChange::HandBack { by }, Some(AdoptionPhase::Trial)) => {
                 self.check_settled(GuestOwner::Ganeti)?;
-                self.update_adoption(|adoption| adoption.phase = AdoptionPhase::HandedBack);
+                self.update_adoption(|adoption| {
+                    adoption.phase = AdoptionPhase::HandedBack;
+                    adoption.handed_back_by = Some(by.clone());
+                });
             }
             (_, None) => return refuse(FaultCode::WrongState, "no adoption is under way"),
             (_, Some(AdoptionPhase::Importing)) => return Err(Self::importing_fault()),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::job_filters::JobFilter;
 use crate::ids::{InstanceUuid, JobId, RunEpoch};
+use crate::names::NodeName;
 use crate::params::HypervisorKind;
 
 /// The epoch of all instances when they are adopted, and of the guests that Ganeti has started.
@@ -29,6 +30,8 @@ pub struct Adoption {
     /// and stops such a guest, but cannot change it. A start or a failover removes the entry.
     pub with_ganeti: BTreeSet<InstanceUuid>,
     pub parameters: GanetiParameters,
+    /// The node that has ended the cluster, and so is the one to start Ganeti.
+    pub handed_back_by: Option<NodeName>,
 }
 
 /// How far an adoption has got.
@@ -77,5 +80,5 @@ pub enum AdoptionChange {
     /// Gives up the way back. Refused while an instance is with Ganeti.
     Commit,
     /// Ends the cluster. Refused unless all instances are with Ganeti and all jobs have ended.
-    HandBack,
+    HandBack { by: NodeName },
 }

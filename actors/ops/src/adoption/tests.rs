@@ -13,6 +13,10 @@ use crate::samples::disks::replace;
 use crate::samples::model::{modify, op};
 use crate::samples::{create, failover, grow, migrate, reboot, shutdown};
 
+fn hand_back() -> AdoptionChange {
+    AdoptionChange::HandBack { by: "node1".parse().expect("is a name") }
+}
+
 fn is_with_ganeti(fixture: &Fixture) -> bool {
     fixture.state.is_with_ganeti(fixture.instance().uuid)
 }
@@ -85,7 +89,7 @@ fn a_new_secondary_node_gets_a_minor_of_its_own() {
 
 #[test]
 fn an_adoption_ends_only_when_one_side_has_all_instances() {
-    for (owner, end) in [(Ganeti, AdoptionChange::Commit), (Gantry, AdoptionChange::HandBack)] {
+    for (owner, end) in [(Ganeti, AdoptionChange::Commit), (Gantry, hand_back())] {
         let fault = change(&mut on_trial(owner), end).unwrap_err();
         assert!(fault.message.ends_with("yet: web1"), "{fault}");
     }
@@ -95,7 +99,7 @@ fn an_adoption_ends_only_when_one_side_has_all_instances() {
 fn a_cluster_that_was_handed_back_accepts_no_change() {
     let mut fixture = on_trial(Gantry);
     fixture.run(hand_over(Ganeti));
-    change(&mut fixture, AdoptionChange::HandBack).unwrap();
+    change(&mut fixture, hand_back()).unwrap();
     let instance = fixture.instance().uuid;
     change(&mut fixture, AdoptionChange::Owner { instance, owner: Gantry }).unwrap_err();
 }

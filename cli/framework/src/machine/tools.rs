@@ -9,6 +9,7 @@ use gantry_model::accounts::PasswordHash;
 use gantry_model::config::Cluster;
 use gantry_model::forecast::{Forecast, Scenario};
 use gantry_model::ids::ClusterUuid;
+use gantry_model::names::NodeName;
 use gantry_model::units::Timestamp;
 use serde_json::Value;
 
@@ -20,13 +21,13 @@ use crate::machine::MachineError;
 pub const GATEWAY_DIRECTORY: &str = "/var/lib/gantry-gateway";
 
 /// The commands of `gantry adopt`. Their help describes them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "they are the commands and their options")]
 pub enum AdoptAction {
     Check,
     Start { force: bool },
     Status,
-    HandBack { force: bool, restart: bool },
+    HandBack { force: bool, restart: bool, lost_nodes: Vec<NodeName> },
     Commit { force: bool },
     Serve,
 }
