@@ -8,6 +8,7 @@ use gantry_model::messages::ClusterInventory;
 use gantry_model::names::{InstanceName, NodeName, join_names};
 use serde_json::json;
 
+use crate::error::AdoptError;
 use crate::journal::{self, Stage};
 use crate::node::{Request, state_dir};
 use crate::ssh::Nodes;
@@ -18,6 +19,11 @@ pub(crate) async fn show_status(ctx: &mut Context<'_>) -> Result<(), CommandErro
     let phase = match journal::read_stage()? {
         Some(Stage::Silencing | Stage::Forming { .. }) => Some(AdoptionPhase::Importing),
         Some(Stage::Releasing(_)) => Some(AdoptionPhase::HandedBack),
+        None if !state_dir().has_node() && was_adopted()? => {
+            let text =
+                "an adoption or a hand-back is under way; ask on the node where it has begun";
+            return Err(CommandError::failure(text));
+        }
         None if !state_dir().has_node() => None,
         Some(Stage::Opened) | None => {
             let inventory = cluster::query(ctx).await?;
@@ -27,6 +33,7 @@ pub(crate) async fn show_status(ctx: &mut Context<'_>) -> Result<(), CommandErro
     };
     ctx.set_document(json!({ "phase": phase, "with_ganeti": with_ganeti }));
     ctx.print_line(match phase {
+        None if was_adopted()? => "The adoption is committed.",
         None => "No adoption is under way.",
         Some(AdoptionPhase::Importing) => {
             "The adoption has not finished. On Ganeti's master, `gantry adopt start` continues it, \
@@ -44,6 +51,10 @@ pub(crate) async fn show_status(ctx: &mut Context<'_>) -> Result<(), CommandErro
         with_ganeti.iter().try_for_each(|name| ctx.print_line(&format!("  {name}")))?;
     }
     Ok(())
+}
+
+fn was_adopted() -> Result<bool, AdoptError> {
+    Ok(ganeti::is_silenced() && journal::read_serial()?.is_some())
 }
 
 fn list_with_ganeti(inventory: &ClusterInventory) -> Vec<InstanceName> {
@@ -90,12 +101,10 @@ pub(crate) async fn commit(ctx: &mut Context<'_>, force: bool) -> Result<(), Com
         ctx.warn(&format!("Warning: Ganeti's outdated config.data is still in place: {error}"))?;
     }
     ctx.set_document(json!({ "phase": null, "with_ganeti": [] }));
-    ctx.print_line(
-        "The adoption is committed. The package gantry-ganeti-commands now replaces Ganeti.",
-    )
+    ctx.print_line("The adoption is committed. To replace Ganeti, install gantry-ganeti-commands.")
 }
 
-async fn retire_configs(inventory: &ClusterInventory) -> Result<(), crate::error::AdoptError> {
+async fn retire_configs(inventory: &ClusterInventory) -> Result<(), AdoptError> {
     let config = ganeti::read_config()?;
     let nodes = Nodes::new(&config)?;
     let others = nodes.without_local(&nodes.named(&list_online_nodes(inventory)));
