@@ -96,7 +96,9 @@ pub(crate) async fn survey(nodes: &Nodes<'_>) -> Result<Survey, AdoptError> {
     let answers = tokio::select! {
         biased;
         answers = nodes.ask_each::<NodeSurvey>(&online, request) => answers,
-        error = answer_probes(socket) => return Err(failed_to(format!("listen on UDP {address}"))(error)),
+        error = answer_probes(socket) => {
+            return Err(failed_to(format!("listen on UDP {address}"))(error));
+        }
     };
     for (node, answer) in online.iter().zip(answers) {
         if let Some(found) = survey.report.require(format!("node {}", node.name), answer) {
@@ -174,8 +176,8 @@ fn note_cluster_changes(
     import: &Import,
     report: &mut Report,
 ) -> Result<(), AdoptError> {
-    let moved = "each is paused once, as in a migration; its taps get other names, and its console and VNC \
-                 viewers are disconnected";
+    let moved = "each is paused once, as in a migration; its taps get other names, and its \
+                 console and VNC viewers are disconnected";
     report.notice("guests that move", moved);
     report.notice(
         "commands",

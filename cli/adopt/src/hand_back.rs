@@ -174,7 +174,8 @@ async fn check_nodes(nodes: &Nodes<'_>, inventory: &ClusterInventory) -> Result<
         node.uuid == nodes.local.uuid && !node.offline && !node.drained
     };
     if !nodes.local.master_candidate || !inventory.nodes.iter().any(can_be_master) {
-        let text = "run this on a node that was a master candidate of Ganeti, and is neither offline nor drained";
+        let text = "run this on a node that was a master candidate of Ganeti, and is neither \
+                    offline nor drained";
         return Err(CommandError::failure(text));
     }
     let online = nodes.named(&trial::list_online_nodes(inventory));

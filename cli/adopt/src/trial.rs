@@ -40,14 +40,18 @@ pub(crate) async fn show_status(ctx: &mut Context<'_>) -> Result<(), CommandErro
              and `gantry adopt hand-back` undoes it."
         }
         Some(AdoptionPhase::Trial) => {
-            "Gantry is in charge, on trial. `gantry adopt hand-back` returns the cluster to Ganeti, \
-             and `gantry adopt commit` gives up that way back."
+            "Gantry is in charge, on trial. `gantry adopt hand-back` returns the cluster to \
+             Ganeti, and `gantry adopt commit` gives up that way back."
         }
-        Some(AdoptionPhase::HandedBack) => "The hand-back has not finished. `gantry adopt hand-back` continues it.",
+        Some(AdoptionPhase::HandedBack) => {
+            "The hand-back has not finished. `gantry adopt hand-back` continues it."
+        }
     })?;
     if phase == Some(AdoptionPhase::Trial) && !with_ganeti.is_empty() {
-        ctx.print_line("These instances are still with Ganeti. `gantry adopt start` tries to move them again, and \
-             `gantry instance reboot NAME` restarts one:")?;
+        ctx.print_line(
+            "These instances are still with Ganeti. `gantry adopt start` tries to move them \
+             again, and `gantry instance reboot NAME` restarts one:",
+        )?;
         with_ganeti.iter().try_for_each(|name| ctx.print_line(&format!("  {name}")))?;
     }
     Ok(())
