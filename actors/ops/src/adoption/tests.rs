@@ -5,6 +5,7 @@ use gantry_model::config::adoption::GuestOwner::{Ganeti, Gantry};
 use gantry_model::config::disks::PORT_FIRST;
 use gantry_model::config::machine::Board;
 use gantry_model::opcodes::{OpCode, RebootType};
+use gantry_model::rpc::report::GuestState;
 use serde_json::json;
 
 use crate::fixture::{Fixture, node_id};
@@ -49,6 +50,15 @@ fn an_instance_is_ours_once_its_guest_has_moved_or_stopped() {
         fixture.run(op.clone());
         assert!(!is_with_ganeti(&fixture), "{}", op.op_id());
     }
+}
+
+#[test]
+fn the_guest_of_an_interrupted_hand_back_is_not_cleaned_up() {
+    let mut fixture = on_trial(Gantry);
+    let uuid = fixture.instance().uuid;
+    fixture.nodes.guests.get_mut(&uuid).unwrap().state = GuestState::Moved;
+    fixture.run(hand_over(Ganeti));
+    assert!(fixture.nodes.guests.contains_key(&uuid));
 }
 
 #[test]
