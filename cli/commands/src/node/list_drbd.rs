@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 const KEYS: [&str; 6] = ["node", "minor", "instance", "disk", "role", "peer"];
 
-/// The position of the minor in the logical id of a DRBD disk.
+/// The position of the primary node's minor in the logical id of a DRBD disk. The other follows.
 const MINOR_INDEX: usize = 5;
 
 /// List the DRBD devices of a node, as the configuration has them

@@ -104,6 +104,7 @@ fn every_opcode_has_a_command() {
     for (op_id, stem) in OpCode::ALL {
         let path = match *stem {
             "instance/create" => "instance/add".to_owned(),
+            "instance/hand_over" => "adopt/start".to_owned(),
             "instance/order_wait" => "instance/startup".to_owned(),
             "instance/relocate" => "instance/move".to_owned(),
             "instance/take_snapshot" => "instance/snapshot".to_owned(),
