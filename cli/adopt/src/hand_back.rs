@@ -106,8 +106,9 @@ async fn check_lost(nodes: &Nodes<'_>, lost: &[NodeName]) -> Result<(), CommandE
 
 fn no_adoption() -> CommandError {
     CommandError::failure(
-        "there is nothing to hand back: no adoption has begun, or it is committed",
+        "this node has nothing to hand back: no adoption has begun here, or it is committed",
     )
+    .hint("see `gantry adopt status`")
 }
 
 fn unchanged(nodes: &Nodes<'_>) -> Release {
