@@ -23,12 +23,15 @@ fn ganeti_cluster() -> [Machine; 3] {
         machine.run("chmod +x /usr/bin/systemctl");
     }
     let master = &machines[0];
+    // One candidate, because emulated machines on a busy host would lose elections.
     master.run(&format!(
         "gnt-cluster init --no-etc-hosts --no-ssh-init -s 198.51.100.1 --master-netdev xen-br0 \
          --enabled-disk-templates drbd,plain,file --enabled-hypervisors kvm -B memory=32 {POLICY} \
-         -H kvm:kvm_path=/usr/bin/qemu-system-x86_64,kernel_path=,migration_bandwidth=1000 c.example"
+         -H kvm:kvm_path=/usr/bin/qemu-system-x86_64,kernel_path=,migration_bandwidth=1000 \
+         --candidate-pool-size 1 c.example"
     ));
-    master.run("install -m 640 -o gnt-rapi -g gnt-masterd <(echo ann secret write) /var/lib/ganeti/rapi/users");
+    master.write("users", "ann secret write");
+    master.run("install -m 640 -o gnt-rapi -g gnt-masterd users /var/lib/ganeti/rapi");
     for number in [2, 3] {
         master.run(&format!(
             "gnt-node add --no-ssh-key-check -s 198.51.100.{number} lab{number}.example"
@@ -48,7 +51,8 @@ fn ganeti_cluster() -> [Machine; 3] {
     for (machine, guest) in machines.iter().zip(GUESTS) {
         assert_writes_under_ganeti(machine, guest);
         // Without its boot sector, a guest that is restarted never writes again.
-        machine.run(&format!("dd if=/dev/zero of=/run/ganeti/instance-disks/{guest}:0 count=1 oflag=direct conv=notrunc"));
+        let disk = format!("/run/ganeti/instance-disks/{guest}:0");
+        machine.run(&format!("dd if=/dev/zero of={disk} count=1 oflag=direct conv=notrunc"));
     }
     machines
 }
@@ -58,7 +62,8 @@ fn ganeti_cluster() -> [Machine; 3] {
 #[track_caller]
 fn assert_writes(machine: &Machine, console: &str) {
     let last_block = format!(
-        "{{ timeout 4 {console} || [ $? = 124 ]; }} | grep -ao 'ACK [0-9]*' | tail -n 2 | sed -n '1s/ACK //p'"
+        "{{ timeout 4 {console} || [ $? = 124 ]; }} | grep -ao 'ACK [0-9]*' | \
+         tail -n 2 | sed -n '1s/ACK //p'"
     );
     let first = machine.wait_for(&last_block, ".").text().to_owned();
     machine.wait_for(&format!("last=$({last_block}); echo $((last > {first} + 256))"), "^1$");
@@ -100,7 +105,9 @@ fn kill_daemon_during_move(machine: &Machine, guest: &str) {
 fn interrupt(machine: &Machine, command: &str, line: &str) {
     machine.run(&format!(
         ": >/tmp/output; {command} >>/tmp/output 2>&1 &
-         until grep -q '{line}' /tmp/output; do kill -0 $! || {{ cat /tmp/output; false; }}; sleep 0.5; done
+         until grep -q '{line}' /tmp/output; do
+           kill -0 $! || {{ cat /tmp/output; false; }}; sleep 0.5
+         done
          kill -9 $!"
     ));
 }
@@ -113,7 +120,7 @@ fn adopt_with_crashes([lab1, lab2, _]: &[Machine; 3]) {
     let listed = list_instances(lab1, "gnt-instance");
     let drbd_options = lab2.run("drbdsetup show").text().to_owned();
     lab1.run("gantry adopt check").assert_matches("3 are running, and 3 of those can move live");
-    lab2.run("test ! -e /var/lib/gantry -a ! -e /var/lib/ganeti/gantry");
+    lab2.run("test ! -e /var/lib/gantry -a ! -e /var/lib/gantry-adoption");
 
     interrupt(lab1, "gantry adopt start --force", "Checking the cluster again");
     interrupt(lab1, "gantry adopt start --force", "Starting Gantry on lab3");
@@ -123,17 +130,20 @@ fn adopt_with_crashes([lab1, lab2, _]: &[Machine; 3]) {
 
     assert_eq!(list_instances(lab1, "gantry instance"), listed);
     lab2.run("drbdsetup show").assert_is(&drbd_options);
+    lab1.wait_for("ip address show to 192.0.2.100", "valid_lft [0-9]");
     assert_all_write_under_gantry(lab1);
     assert_verifies(lab1, "gantry cluster verify --live");
 }
 
 fn use_on_trial([lab1, lab2, _]: &[Machine; 3]) {
-    lab2.run("ganeti-watcher || true; /usr/lib/ganeti/daemon-util start ganeti-noded || true");
+    // This is how Ganeti's watcher starts it.
+    lab2.run("/usr/lib/ganeti/daemon-util check-and-start ganeti-noded || true");
     lab2.assert_fails("pgrep -x ganeti-noded", "");
 
     lab1.run("gantry gateway run >/var/log/gateway 2>&1 & echo $! >/tmp/gateway");
-    let curl = "curl -fsS --cacert /var/lib/ganeti/rapi.pem -u ann:secret";
-    lab1.wait_for(&format!("{curl} https://c.example:5080/2/instances"), "plain1");
+    // Every certificate that Ganeti creates has the same name.
+    let curl = "curl -fsS --cacert /var/lib/ganeti/rapi.pem -u ann:secret --connect-to ::c.example";
+    lab1.wait_for(&format!("{curl} https://ganeti.example.com:5080/2/instances"), "plain1");
     lab1.run("kill $(cat /tmp/gateway)");
 
     lab1.assert_fails("gantry instance snapshot file1", "gantry adopt commit");
@@ -157,6 +167,7 @@ fn a_cluster_is_adopted_used_handed_back_and_adopted_again() {
     lab3.run("test -e /tmp/killed");
     lab1.run("gantry adopt hand-back --force").assert_lacks("Warning");
     assert_eq!(list_instances(lab1, "gnt-instance"), listed);
+    lab1.run("ip address show to 192.0.2.100").assert_matches("valid_lft forever");
     assert_writes_under_ganeti(lab1, "new1");
     lab1.run("gnt-instance remove -f --shutdown-timeout 0 new1");
     lab1.run("gnt-instance migrate -f drbd1");
