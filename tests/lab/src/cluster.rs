@@ -1,7 +1,7 @@
 //! Sets up a Gantry cluster and a guest on the lab's machines.
 
 use crate::machine::{Hardware, Machine};
-use crate::shell::Shell;
+use crate::shell::{Output, Shell};
 
 /// An option of `cluster init`. The lab's guests are smaller than the default policy allows.
 pub const POLICY: &str = "--ipolicy-bounds-specs \
@@ -60,6 +60,21 @@ impl Shell {
     #[track_caller]
     pub fn remove_guest(&self) {
         self.run("gantry instance remove -f --shutdown-timeout 0 web1");
+    }
+
+    /// Runs a command of Gantry without waiting for its job, and returns the id of that job.
+    #[track_caller]
+    pub fn submit(&self, command: &str) -> String {
+        self.run(&format!("{command} --submit --print-jobid")).last_capture(r"^(\d+)$")
+    }
+
+    /// Waits until the console of an instance, with its history, matches a regular expression.
+    #[track_caller]
+    pub fn wait_for_console(&self, instance: &str, pattern: &str) -> Output {
+        self.wait_for(
+            &format!("timeout 2 gantry instance console {instance} || [ $? = 124 ]"),
+            pattern,
+        )
     }
 
     /// Waits for the Nth boot of `web1`. The guest counts its boots on its disk, so the number

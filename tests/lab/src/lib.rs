@@ -1,7 +1,7 @@
 //! The lab's harness: emulated Debian machines with real LVM, DRBD, Ceph, Gluster and Xen.
 //!
-//! A scenario is a test in `scenarios/`. It boots its own [`Machine`]s, which stop when it ends,
-//! and runs commands in their [`Shell`]. A failing command fails the scenario.
+//! A scenario is a test in `scenarios/`. It boots its own [`Machine`]s or creates a [`Sandbox`],
+//! which stop when it ends, and runs commands in their [`Shell`]. A failing command fails it.
 //! `cargo xtask lab NAME` builds what scenarios need, and runs those whose name begins with NAME.
 //!
 //! The shell scripts beside this crate build the images, and hold QEMU's command line.
@@ -13,6 +13,7 @@ mod cluster;
 mod container;
 mod disk_model;
 mod machine;
+mod sandbox;
 mod servers;
 mod shell;
 
@@ -20,6 +21,7 @@ pub use cluster::{POLICY, form_cluster};
 pub use container::{Container, Network};
 pub use disk_model::DiskModel;
 pub use machine::{Hardware, Machine, boot};
+pub use sandbox::{LINUX, Sandbox};
 pub use shell::{Output, Shell, poll, repository};
 
 /// Reads a number from an environment variable, such as `SEED`.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use regex::bytes::RegexBuilder;
+use regex::bytes::{Regex, RegexBuilder};
 
 /// The timeout of each command. It is enough for the slowest ones on a busy host: Ceph's
 /// conformance suite, or a build.
@@ -164,6 +164,20 @@ impl Output {
         token.unwrap_or_else(|| panic!("there is no token: {self}"))
     }
 
+    /// The first group of the last match of a regular expression in stdout.
+    #[track_caller]
+    pub fn last_capture(&self, pattern: &str) -> String {
+        let found = compile(pattern).captures_iter(self.stdout.as_bytes()).last();
+        let Some(groups) = found else { panic!("expected /{pattern}/, but {self}") };
+        String::from_utf8_lossy(&groups[1]).into_owned()
+    }
+
+    /// Like [`last_capture`](Self::last_capture), for a group of digits.
+    #[track_caller]
+    pub fn last_number(&self, pattern: &str) -> u64 {
+        self.last_capture(pattern).parse().expect("a number")
+    }
+
     /// Asserts that [`text`](Self::text) equals `expected`.
     #[track_caller]
     pub fn assert_is(&self, expected: &str) {
@@ -184,10 +198,17 @@ impl Output {
 
     /// Whether the regular expression matches stdout or stderr.
     pub fn matches(&self, pattern: &str) -> bool {
-        let regex = RegexBuilder::new(pattern).unicode(false).multi_line(true).build();
-        let regex = regex.expect("the pattern is valid");
+        let regex = compile(pattern);
         regex.is_match(self.stdout.as_bytes()) || regex.is_match(self.stderr.as_bytes())
     }
+}
+
+fn compile(pattern: &str) -> Regex {
+    RegexBuilder::new(pattern)
+        .unicode(false)
+        .multi_line(true)
+        .build()
+        .expect("the pattern is valid")
 }
 
 impl fmt::Display for Output {
