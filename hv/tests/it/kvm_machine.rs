@@ -1,5 +1,5 @@
 //! Tests of memory, CPUs, firmware and display passwords under real QEMU. Tests that need a driver
-//! in the guest are in `tests/lab/scripts/kvm`.
+//! in the guest are in `cargo xtask lab kvm`.
 //!
 //! covers: H16 H18 H165
 

@@ -117,7 +117,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     let Device::Path(disk) = &disks[0] else { panic!("a file") };
     let disk = std::fs::File::options().write(true).open(disk).expect("opens");
     disk.write_all_at(include_bytes!("../../guest/busy.img"), 0).expect("written");
-    // QEMU 7.2 can handle page faults only as root; `tests/lab/scripts/kvm` has isolated guests.
+    // QEMU 7.2 can handle page faults only as root; `cargo xtask lab kvm` has isolated guests.
     let spec = with_params(GuestSpec { memory: MiB(32), ..spec }, |params| {
         params.migration_caps = "postcopy-ram".into();
         params.security_model = SecurityModel::None;

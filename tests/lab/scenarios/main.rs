@@ -6,6 +6,7 @@ mod conformance;
 mod disks;
 mod drbd;
 mod firewall;
+mod kvm;
 mod lvm;
 mod network;
 mod one_writer;
