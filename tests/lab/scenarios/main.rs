@@ -8,6 +8,7 @@ mod drbd;
 mod firewall;
 mod kvm;
 mod lvm;
+mod migrate;
 mod network;
 mod one_writer;
 mod power_loss;
