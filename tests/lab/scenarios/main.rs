@@ -16,6 +16,7 @@ mod qa;
 mod readme;
 mod recordings;
 mod replicas;
+mod services;
 mod shared;
 mod slow_network;
 mod smoke;
