@@ -11,6 +11,7 @@ mod lvm;
 mod migrate;
 mod network;
 mod one_writer;
+mod packets;
 mod power_loss;
 mod qa;
 mod readme;
