@@ -18,6 +18,7 @@ mod readme;
 mod recordings;
 mod replicas;
 mod services;
+mod settings;
 mod shared;
 mod slow_network;
 mod smoke;
