@@ -1,4 +1,4 @@
-//! Tests of backup repositories with real daemons. `tests/lab/scripts/backups` uses a Linux guest,
+//! Tests of backup repositories with real daemons. `cargo xtask lab backups` uses a Linux guest,
 //! and `tests/lab/scripts/s3` uses a bucket.
 
 use std::os::unix::fs::FileExt as _;

@@ -1,6 +1,7 @@
 //! Scenarios on real hypervisors and storage. `cargo xtask lab NAME` runs them; see `gantry_lab`.
 
 mod adoption;
+mod backups;
 mod clone;
 mod conformance;
 mod disks;
