@@ -25,3 +25,4 @@ mod slow_network;
 mod smoke;
 mod thin;
 mod unattended;
+mod voter;
