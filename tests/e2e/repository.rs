@@ -1,5 +1,5 @@
 //! Tests of backup repositories with real daemons. `cargo xtask lab backups` uses a Linux guest,
-//! and `tests/lab/scripts/s3` uses a bucket.
+//! and `cargo xtask lab s3` uses a bucket.
 
 use std::os::unix::fs::FileExt as _;
 

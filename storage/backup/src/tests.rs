@@ -1,7 +1,7 @@
 //! Tests that back up in-memory disks to a directory.
 //!
 //! With `GANTRY_TEST_S3=LOCATION,ACCESS_KEY,SECRET_KEY` they use that bucket instead.
-//! `tests/lab/scripts/s3` runs them this way against Ceph's gateway.
+//! `cargo xtask lab s3` runs them this way against Ceph's gateway.
 
 mod faults;
 

@@ -18,6 +18,7 @@ mod qa;
 mod readme;
 mod recordings;
 mod replicas;
+mod s3;
 mod services;
 mod settings;
 mod shared;
