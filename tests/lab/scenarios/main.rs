@@ -26,4 +26,5 @@ mod slow_network;
 mod smoke;
 mod thin;
 mod unattended;
+mod upgrade;
 mod voter;
