@@ -1,4 +1,4 @@
-//! Tests of OS definitions with real scripts. `tests/lab/scripts/os` runs Debian's definitions.
+//! Tests of OS definitions with real scripts. `cargo xtask lab os` runs Debian's definitions.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

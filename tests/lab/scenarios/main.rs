@@ -12,6 +12,7 @@ mod lvm;
 mod migrate;
 mod network;
 mod one_writer;
+mod os;
 mod packets;
 mod power_loss;
 mod qa;
