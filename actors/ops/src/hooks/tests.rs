@@ -405,7 +405,10 @@ fn opcodes_without_updates_config_do_not_change_the_configuration() {
         let plan = sample.fixture.check(&sample.op).expect("not refused");
         let (steps, _) = run_to_end(&sample.op, &plan);
         // Submitting jobs does not change the configuration; those jobs run the hook themselves.
-        let is_change = |delta: &ConfigDelta| !matches!(delta, ConfigDelta::JobsSubmit(_));
+        // Nor does the record of which program has started a guest.
+        let is_change = |delta: &ConfigDelta| {
+            !matches!(delta, ConfigDelta::JobsSubmit(_) | ConfigDelta::Adoption(_))
+        };
         let changes = steps.iter().any(|record| match &record.step.action {
             StepAction::Config(deltas) => deltas.iter().any(is_change),
             _ => false,
