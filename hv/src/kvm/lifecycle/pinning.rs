@@ -87,14 +87,14 @@ mod tests {
     fn threads_are_in_the_order_of_the_cpus() {
         let reply = json!([
             {"cpu-index": 1, "thread-id": 71, "qom-path": "/x"},
-            {"cpu-index": 0, "thread-id": 70},
+            {"cpu-index": 0, "thread-id": 70, "qom-path": "/y"},
         ]);
         assert_eq!(cpu_threads(serde_json::from_value(reply).expect("valid")), [70, 71]);
     }
 
     #[test]
     fn reply_without_thread_ids_is_rejected() {
-        for reply in [json!([{"cpu-index": 2}]), json!(null)] {
+        for reply in [json!([{"cpu-index": 2, "qom-path": "/x"}]), json!(null)] {
             assert!(serde_json::from_value::<Vec<CpuInfoFast>>(reply).is_err());
         }
     }
