@@ -11,6 +11,7 @@ use super::NotMoved;
 use crate::error::{HvError, QmpError, io_error};
 use crate::ganeti::NeedsRestart;
 use crate::kvm::lifecycle::watch::AttachedGuest;
+use crate::kvm::migration::blockers::tcg_may_lose_writes;
 use crate::kvm::migration::{MIGRATION_FD_NAME, POLL_INTERVAL, sleep_or_time_out};
 use crate::kvm::qmp::hardware::{
     DisplayUpdate, FeatureWord, QomGetFeatures, QueryKvm, QueryPci, QueryVnc, SocketAddress,
@@ -35,9 +36,6 @@ const DOWNTIME_MS: u64 = 30;
 /// busy guest would be given up before throttling has slowed it enough.
 const SEND_TIMEOUT_BASE: Duration = Duration::from_secs(120);
 const SLOWEST_MIB_PER_S: u64 = 20;
-
-/// Before this version, an emulated guest loses writes to its memory during a live migration.
-const SAFE_TCG_MAJOR: u64 = 9;
 
 pub(super) struct Qemu {
     instance: InstanceUuid,
@@ -131,7 +129,7 @@ impl Qemu {
         passed.await.map_err(qmp_error(self.instance, "getfd"))?;
 
         let is_live = self.query_accelerator().await? == Accelerator::Kvm
-            || self.execute(QueryVersion).await?.qemu.major >= SAFE_TCG_MAJOR;
+            || !tcg_may_lose_writes(spec, self.execute(QueryVersion).await?.qemu.major)?;
         if is_live {
             return Ok(self.migrate(spec).await?);
         }
