@@ -29,8 +29,14 @@ use crate::kvm::{Accelerator, Display};
 /// QEMU does not answer while it flushes its disks. Less fails guests with much cached data.
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause that QEMU aims at. It is Ganeti's default; sites raise that for their networks.
-const DOWNTIME_MS: u64 = 30;
+/// The first downtime limit. QEMU stops the guest as soon as the remaining memory fits into its
+/// limit, so a higher one would lengthen the pause of an idle guest.
+const DOWNTIME_FIRST_MS: u64 = 3;
+
+/// The limit for a guest that is still sending after [`PASSES_WITH_FIRST_LIMIT`] passes over its
+/// memory. It is Ganeti's default. With less, a busy guest would be throttled for longer.
+const DOWNTIME_MAX_MS: u64 = 30;
+const PASSES_WITH_FIRST_LIMIT: u64 = 5;
 
 /// A migration gets this time, and a second for each [`SLOWEST_MIB_PER_S`] of memory. With less, a
 /// busy guest would be given up before throttling has slowed it enough.
@@ -112,12 +118,7 @@ impl Qemu {
         target.set_capabilities(&[Capability::LateBlockActivate]).await?;
         // Without a return path, the source reports success although the target has refused.
         self.set_capabilities(&[Capability::ReturnPath, Capability::AutoConverge]).await?;
-        let limits = MigrateSetParameters {
-            downtime_limit: DOWNTIME_MS,
-            max_bandwidth: 0,
-            max_postcopy_bandwidth: 0,
-        };
-        self.execute(limits).await?;
+        self.set_downtime_limit(DOWNTIME_FIRST_MS).await?;
         // A QEMU in a chroot could not connect by itself.
         let stream = std::os::unix::net::UnixStream::connect(socket)
             .map_err(io_error("connect to", socket))?;
@@ -142,6 +143,15 @@ impl Qemu {
         Ok(paused_at)
     }
 
+    async fn set_downtime_limit(&self, downtime_limit: u64) -> Result<(), HvError> {
+        self.execute(MigrateSetParameters {
+            downtime_limit,
+            max_bandwidth: 0,
+            max_postcopy_bandwidth: 0,
+        })
+        .await
+    }
+
     async fn migrate(&self, spec: &GuestSpec) -> Result<Instant, HvError> {
         let timeout = SEND_TIMEOUT_BASE + Duration::from_secs(spec.memory.0 / SLOWEST_MIB_PER_S);
         let deadline = Instant::now() + timeout;
@@ -159,6 +169,9 @@ impl Qemu {
                     return Err(info.to_error(self.instance));
                 }
                 _ => gantry_host::stall::report_progress(),
+            }
+            if info.ram.dirty_sync_count > PASSES_WITH_FIRST_LIMIT {
+                self.set_downtime_limit(DOWNTIME_MAX_MS).await?;
             }
         }
         let reason = format!("its memory was not sent within {} seconds", timeout.as_secs());
