@@ -234,3 +234,19 @@ async fn a_guest_of_ganeti_is_listed_and_not_started_again() {
     let refusal = both.start(&again, &node.disks).await.unwrap_err().to_string();
     assert!(refusal.contains("still runs"), "{refusal}");
 }
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn a_new_daemon_leaves_one_running_process() {
+    let cases = [
+        (Progress::Accepted, GuestOwner::Ganeti),
+        (Progress::Sent, GuestOwner::Ganeti),
+        (Progress::Resumed, GuestOwner::Gantry),
+    ];
+    for (progress, owner) in cases {
+        let mut node = Node::new("").await;
+        node.crash_when(progress).await;
+        node.kvm.recover_all().await;
+        node.assert_runs_only_with(owner).await;
+    }
+}
