@@ -104,6 +104,10 @@ impl GanetiHost {
         Ok(process.filter(|_| arguments.iter().any(|argument| argument.ends_with(&suffix))))
     }
 
+    pub(super) fn serial_socket(&self, name: &InstanceName) -> PathBuf {
+        self.kvm_path(&format!("ctrl/{name}.serial"))
+    }
+
     /// The second QMP socket of a guest. Ganeti's own code uses the first.
     pub(crate) fn qmp_socket(&self, name: &InstanceName) -> PathBuf {
         self.kvm_path(&format!("ctrl/{name}.kvmd"))

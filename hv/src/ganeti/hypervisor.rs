@@ -11,13 +11,15 @@ use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::Recovery;
 use gantry_model::rpc::report::{GuestReport, GuestState};
+use tokio::net::UnixStream;
 use tokio::sync::broadcast;
 
 use super::library::Call;
 use super::{GanetiGuest, GanetiHost, NeedsRestart};
 use crate::{
-    Capabilities, DeadlineState, Device, GuestIntent, HandedOver, Handover, HvError, HvEvent,
-    HvFacts, Hypervisor, KernelView, Listing, Resources, ShutdownDeadline, Started, StoppedBy,
+    Capabilities, ConsoleStream, DeadlineState, Device, GuestIntent, HandedOver, Handover, HvError,
+    HvEvent, HvFacts, Hypervisor, KernelView, Listing, Resources, SerialConsole, ShutdownDeadline,
+    Started, StoppedBy,
 };
 
 /// The time between two attempts to stop a guest. Each starts Python, so less would load the node.
@@ -199,10 +201,38 @@ impl Handover for WithGanetiGuests {
     }
 }
 
+/// Only for KVM, where Ganeti's console is a socket.
+impl SerialConsole for WithGanetiGuests {
+    fn console(
+        &self,
+        instance: InstanceUuid,
+    ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>> {
+        Box::pin(async move {
+            let Some(guest) = self.query_ganeti(instance).await? else {
+                return self.own.console(instance).await;
+            };
+            match UnixStream::connect(self.host.serial_socket(&guest.name)).await {
+                Ok(stream) => Ok(Box::new(stream) as Box<dyn ConsoleStream>),
+                // The caller tries again, and so gets our console after a handover.
+                Err(_) => Err(HvError::NotRunning { instance }),
+            }
+        })
+    }
+
+    fn last_output(&self, instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
+        match self.own.capabilities().console {
+            Some(console) => console.last_output(instance),
+            None => Box::pin(async { Vec::new() }),
+        }
+    }
+}
+
 impl Hypervisor for WithGanetiGuests {
     fn capabilities(&self) -> Capabilities<'_> {
         let own = self.own.capabilities();
-        Capabilities { handover: own.handover.or(Some(self)), ..own }
+        let console =
+            if self.kind() == HypervisorKind::Kvm { Some(self as _) } else { own.console };
+        Capabilities { handover: own.handover.or(Some(self)), console, ..own }
     }
 
     fn start<'a>(
