@@ -53,7 +53,8 @@ impl Envelope {
 pub(crate) enum Request {
     /// Changes nothing. Answers with [`inspect::NodeSurvey`].
     Inspect(Inspection),
-    /// Refused if Ganeti has another master by now. `serial` is that of its configuration.
+    /// Stops Ganeti's daemons, unless its master has changed since the check. `serial` is the
+    /// serial number of its `config.data`.
     Silence {
         master: NodeName,
         serial: u64,

@@ -241,7 +241,8 @@ pub(crate) fn check_movable(spec: &GuestSpec) -> Result<(), NeedsRestart> {
         node.memory_huge_free_bytes
     };
     if free < spec.memory.bytes() {
-        let (needed, free) = (spec.memory, MiB::from_bytes_floor(free));
+        let needed = spec.memory;
+        let free = MiB::from_bytes_floor(free);
         return Err(NeedsRestart(format!(
             "a move needs its {needed} again, and its node has {free}"
         )));

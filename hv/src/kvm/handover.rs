@@ -1,9 +1,9 @@
 //! Migrates a guest between Ganeti's QEMU and ours, on the same node.
 //!
-//! The target starts paused, and takes the disks only when it resumes. One rename decides which of
-//! the two processes has the guest: that of our permit, or that of the record of Ganeti's guest.
-//! [`KvmHypervisor::settle`] reads that decision, resumes the winner and kills the other, so a
-//! failure and a restart of the daemon take the same path as a success.
+//! The target starts paused, and locks the disks only when it resumes. The switchover is committed
+//! by one atomic rename: of the permit if ours is the target, and otherwise of the record.
+//! [`KvmHypervisor::settle`] then resumes the process that owns the guest and kills the other. It
+//! runs after a success, after a failure and after a restart of the daemon.
 
 mod qemu;
 

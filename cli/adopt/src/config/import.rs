@@ -221,7 +221,7 @@ fn convert_network(network: &format::Network) -> Result<Network, String> {
     }
     let mut reserved = AddressSet::default();
     for (address, bit) in range.addresses().zip(bits) {
-        // Gantry reserves the gateway by itself, so that the reservation moves with it.
+        // Gantry reserves the gateway implicitly, so that the reservation moves with it.
         if *bit == b'1' && Some(address) != network.gateway {
             reserved.insert(address);
         }

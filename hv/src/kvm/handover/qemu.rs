@@ -1,4 +1,4 @@
-//! One of the two QEMU processes of a handover, whoever has started it.
+//! The monitor of the source or the target of a handover. Either may be Ganeti's QEMU.
 
 use std::path::Path;
 use std::time::Duration;
@@ -119,7 +119,7 @@ impl Qemu {
         // Without a return path, the source reports success although the target has refused.
         self.set_capabilities(&[Capability::ReturnPath, Capability::AutoConverge]).await?;
         self.set_downtime_limit(DOWNTIME_FIRST_MS).await?;
-        // A QEMU in a chroot could not connect by itself.
+        // A QEMU in a chroot cannot reach the socket.
         let stream = std::os::unix::net::UnixStream::connect(socket)
             .map_err(io_error("connect to", socket))?;
         let passed = self.monitor.execute(
