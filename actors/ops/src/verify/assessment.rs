@@ -9,7 +9,8 @@ use gantry_model::params::{DiskType, HypervisorKind, NicType, SecurityModel};
 /// Ganeti's default migration bandwidth in MiB/s, a quarter of a gigabit link.
 const GANETI_BANDWIDTH: u32 = 32;
 
-pub(super) fn assess(cluster: &Cluster) -> Vec<String> {
+/// `is_on_trial` leaves out the advice that an uncommitted adoption would refuse.
+pub(super) fn assess(cluster: &Cluster, is_on_trial: bool) -> Vec<String> {
     if !cluster.enabled_hypervisors.contains(&HypervisorKind::Kvm) {
         return Vec::new();
     }
@@ -17,6 +18,7 @@ pub(super) fn assess(cluster: &Cluster) -> Vec<String> {
     let is_public =
         |address: &str| !["", "127.0.0.1", "::1"].contains(&address) && !address.starts_with('/');
     let is_old_cpu = ["qemu32", "qemu64", "kvm32", "kvm64"].contains(&kvm.cpu_type.as_str());
+    let is_root = kvm.security_model == SecurityModel::None;
     let rules = [
         (is_old_cpu, "guests lack most instructions of their processors", "cpu_type="),
         (kvm.cpu_type == "host", "guests migrate only between identical processors", "cpu_type="),
@@ -42,7 +44,7 @@ pub(super) fn assess(cluster: &Cluster) -> Vec<String> {
             "SPICE is not encrypted",
             "spice_use_tls=true",
         ),
-        (kvm.security_model == SecurityModel::None, "QEMU runs as root", "security_model=auto"),
+        (is_root && !is_on_trial, "QEMU runs as root", "security_model=auto"),
     ];
     let advice =
         |(_, reason, value)| format!("kvm: {reason}; consider `gnt-cluster modify -H kvm:{value}`");

@@ -113,7 +113,7 @@ pub fn check_groups(
             group: Some(group.name.clone()),
             nodes: scope.nodes.iter().map(checked_at).collect(),
             findings: findings.0,
-            assessment: assessment::assess(cluster),
+            assessment: assessment::assess(cluster, state.adoption.is_some()),
             notes: collect_notes(&scope),
             successes: tasks::renewal_successes(&scope),
         };
