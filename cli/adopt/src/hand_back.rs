@@ -91,12 +91,12 @@ pub(crate) async fn run(
     ctx.print_line("Ganeti is in charge again. Run `gnt-cluster verify`.")
 }
 
-/// Refuses to leave out a node that answers, because Gantry would keep running there.
+/// Refuses to leave out a node that is up, because Gantry would keep running there.
 async fn check_lost(nodes: &Nodes<'_>, lost: &[NodeName]) -> Result<(), CommandError> {
     for name in lost {
         let problem = match nodes.named(std::slice::from_ref(name)).pop() {
             None => "is not the full name of a node",
-            Some(node) if nodes.ask::<bool>(node, Request::HasJoined).await.is_ok() => "answers",
+            Some(node) if nodes.is_reachable(node).await => "is still up; switch it off first",
             Some(_) => continue,
         };
         return Err(CommandError::argument(format!("--lost-node: {name} {problem}")));

@@ -1,5 +1,6 @@
 //! Sends requests to the nodes, through the ssh setup that Ganeti has made.
 
+use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use gantry_host::{Command, CommandError, CommandRunner, RealRunner};
 use gantry_model::names::NodeName;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::net::TcpStream;
 
 use crate::config::format::{Config, Node, to_text};
 use crate::error::{AdoptError, failed_to};
@@ -16,6 +18,9 @@ use crate::node::{self, Envelope, Request};
 
 /// Enough to inspect a node with hundreds of disks. A higher value only delays the error.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// Allows for four lost packets. With less, a node on a congested network would count as lost.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// More would need as many ssh processes; fewer would keep a large cluster without a manager.
 const PARALLEL_MAX: usize = 32;
@@ -96,6 +101,23 @@ impl<'a> Nodes<'a> {
         if errors.is_empty() { Ok(answers) } else { Err(AdoptError(errors.join("; "))) }
     }
 
+    /// Whether the machine is up. One that refuses the connection to its ssh port is up too.
+    pub(crate) async fn is_reachable(&self, node: &Node) -> bool {
+        let connecting = TcpStream::connect((node.primary_ip, self.ssh_port(node)));
+        match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
+            Ok(Ok(_)) => true,
+            Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
+            Err(_) => false,
+        }
+    }
+
+    fn ssh_port(&self, node: &Node) -> u16 {
+        let group = self.config.nodegroups.get(&node.group).map(|group| &group.ndparams);
+        let levels = [Some(&node.ndparams), group, Some(&self.config.cluster.ndparams)];
+        let port = levels.into_iter().flatten().find_map(|level| level.get("ssh_port"));
+        port.and_then(|port| to_text(port).parse().ok()).unwrap_or(22)
+    }
+
     async fn try_ask<T: DeserializeOwned>(
         &self,
         node: &Node,
@@ -112,12 +134,10 @@ impl<'a> Nodes<'a> {
 
     async fn run_ssh(&self, node: &Node, envelope: &Envelope) -> Result<Value, AdoptError> {
         let cluster = &self.config.cluster;
-        let group = self.config.nodegroups.get(&node.group).map(|group| &group.ndparams);
-        let levels = [Some(&node.ndparams), group, Some(&cluster.ndparams)];
-        let port = levels.into_iter().flatten().find_map(|level| level.get("ssh_port"));
         // All nodes of a Ganeti cluster have one host key, which is known by the cluster's name.
         let command = Command::new("/usr/bin/ssh")
-            .args(["-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=20"])
+            .args(["-oBatchMode=yes", "-oServerAliveInterval=20"])
+            .arg(format!("-oConnectTimeout={}", CONNECT_TIMEOUT.as_secs()))
             .args([
                 "-oStrictHostKeyChecking=yes",
                 "-oCheckHostIP=no",
@@ -125,7 +145,7 @@ impl<'a> Nodes<'a> {
             ])
             .arg(format!("-oGlobalKnownHostsFile={DATA_DIR}/known_hosts"))
             .arg(format!("-oHostKeyAlias={}", cluster.cluster_name))
-            .args(port.map(|port| format!("-p{}", to_text(port))))
+            .arg(format!("-p{}", self.ssh_port(node)))
             .args([&format!("root@{}", node.name), "gantry adopt serve"])
             .inherit_env(&["SSH_AUTH_SOCK"])
             .input(serde_json::to_vec(envelope).map_err(failed_to("encode a request"))?)
