@@ -141,9 +141,10 @@ async fn end_cluster(
                     "the hand-back has begun on {other}; continue it there"
                 )));
             }
+            check_nodes(nodes, &inventory, lost).await?;
         }
         Some(AdoptionPhase::Trial) => {
-            check_nodes(nodes, &inventory).await?;
+            check_nodes(nodes, &inventory, lost).await?;
             render_config(ctx, nodes, &inventory).await?;
             let returned =
                 return_guests(ctx, &inventory, &nodes.local.name, restart, &mut stopped).await;
@@ -170,7 +171,11 @@ async fn end_cluster(
     })
 }
 
-async fn check_nodes(nodes: &Nodes<'_>, inventory: &ClusterInventory) -> Result<(), CommandError> {
+async fn check_nodes(
+    nodes: &Nodes<'_>,
+    inventory: &ClusterInventory,
+    lost: &[NodeName],
+) -> Result<(), CommandError> {
     let can_be_master = |node: &gantry_model::config::Node| {
         node.uuid == nodes.local.uuid && !node.offline && !node.drained
     };
@@ -179,7 +184,8 @@ async fn check_nodes(nodes: &Nodes<'_>, inventory: &ClusterInventory) -> Result<
                     offline nor drained";
         return Err(CommandError::failure(text));
     }
-    let online = nodes.named(&trial::list_online_nodes(inventory));
+    let mut online = nodes.named(&trial::list_online_nodes(inventory));
+    online.retain(|node| !lost.contains(&node.name));
     nodes.ask_all::<()>(&online, |_| Request::FindGaneti).await?;
     Ok(())
 }
