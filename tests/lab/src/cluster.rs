@@ -37,19 +37,49 @@ impl Machine {
     /// Starts the daemon without waiting for it.
     #[track_caller]
     pub fn launch_daemon(&self) {
-        let variables = match self.hardware() {
-            Hardware::Plain | Hardware::Watchdog | Hardware::Ganeti => "",
-            Hardware::Xen => "GANTRY_TEST_SLOW_MACHINE=1 ",
-        };
+        let variables = if self.hardware().has_xen() { "GANTRY_TEST_SLOW_MACHINE=1 " } else { "" };
         // The machines have no systemd, which would normally provide /dev/net/tun.
         if self.hardware() == Hardware::Plain {
             self.run("modprobe tun");
         }
         self.run(&format!("{variables}setsid -f gantry daemon >>/var/log/gantry 2>&1"));
     }
+
+    /// Kills the daemon, and waits until it has released its state directory.
+    #[track_caller]
+    pub fn kill_daemon(&self) {
+        self.run("pkill -9 -fx 'gantry daemon'");
+        self.wait_for("! pgrep -fx 'gantry daemon'", "");
+    }
+
+    /// Starts a gateway on 127.0.0.1:5080, for the user `lab` with the password `secret`.
+    pub fn start_gateway(&self, options: &str) {
+        self.run("mkdir /tmp/gateway; echo lab secret write >/tmp/gateway/users");
+        self.run(&format!(
+            "setsid -f gantry gateway run --directory /tmp/gateway --listen 127.0.0.1:5080 \
+             {options} >>/var/log/gateway 2>&1"
+        ));
+        self.wait_for("ss -ltn", ":5080");
+    }
+
+    /// Starts a gateway, and waits until these metrics of `web1` are above zero.
+    #[track_caller]
+    pub fn wait_for_guest_metrics(&self, names: &[&str]) {
+        self.start_gateway("--no-tls");
+        for name in names {
+            let fetch = "busybox wget -qO- http://lab:secret@127.0.0.1:5080/metrics";
+            self.wait_for(fetch, &format!("^gantry_guest_{name}.*web1.* [0-9.]*[1-9]"));
+        }
+    }
 }
 
 impl Shell {
+    /// Returns one field of `web1`.
+    #[track_caller]
+    pub fn guest_field(&self, field: &str) -> String {
+        self.run(&format!("gantry instance list --no-headers -o {field} web1")).text().to_owned()
+    }
+
     /// Adds `web1` with the guest of `hv/guest/tiny.S`, and without a network.
     #[track_caller]
     pub fn add_guest(&self, options: &str) {

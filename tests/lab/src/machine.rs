@@ -13,6 +13,7 @@ use crate::shell::{Shell, poll, repository};
 const FIRST_PORT: u16 = 24_000;
 const PORTS_PER_SCENARIO: u16 = 40;
 const SCENARIOS_MAX: u16 = 50;
+const FORWARDED_PORT_OFFSET: u16 = 5;
 
 /// Mounts the fourth disk, which `tests/lab/programs` builds.
 const MOUNT_PROGRAMS: &str = "mount -o ro /dev/vdd /opt; mount --bind /opt/usr/local /usr/local";
@@ -27,12 +28,44 @@ const COPY_FILES: &str =
 pub enum Hardware {
     /// Linux with 2 GiB.
     Plain,
-    /// Linux as the dom0 of Xen.
+    /// Linux as the dom0 of Xen, for PV guests.
     Xen,
+    /// Like `Xen`, with an IOMMU.
+    XenWithIommu,
+    /// Like `Xen`, in the corrected QEMU of `tests/lab/emulator`, which PVH guests need.
+    XenForPvh,
+    /// Like `XenForPvh`, with a thread per processor. That is slower, but HVM guests need it.
+    XenForHvm,
     /// Like `Plain`, with an emulated watchdog. Its kernel has only the modules for LVM and DRBD.
     Watchdog,
     /// Like `Plain`, with the programs of Debian 13: Ganeti 3.1 and QEMU 10, but no Ceph or Xen.
     Ganeti,
+}
+
+impl Hardware {
+    pub(crate) fn has_xen(self) -> bool {
+        matches!(self, Self::Xen | Self::XenWithIommu | Self::XenForPvh | Self::XenForHvm)
+    }
+
+    /// The environment that selects it in `tests/lab/machine`.
+    fn variables(self) -> Vec<(&'static str, &'static str)> {
+        match self {
+            Self::Plain => vec![],
+            Self::Xen => vec![("GANTRY_LAB_XEN", "single")],
+            Self::XenWithIommu => vec![("GANTRY_LAB_XEN", "single"), ("GANTRY_LAB_IOMMU", "1")],
+            Self::XenForPvh => vec![("GANTRY_LAB_XEN", "single"), ("GANTRY_LAB_SVM", "1")],
+            Self::XenForHvm => vec![("GANTRY_LAB_XEN", "multi"), ("GANTRY_LAB_SVM", "1")],
+            Self::Watchdog => vec![("GANTRY_LAB_WATCHDOG", "1")],
+            Self::Ganeti => vec![("GANTRY_LAB_GANETI", "1")],
+        }
+    }
+
+    /// The first build takes longer than a machine may need to boot.
+    fn build_image(self) {
+        let mut build = Command::new(repository().join("tests/lab/machine"));
+        let status = build.arg("build").envs(self.variables()).status().expect("it starts");
+        assert!(status.success(), "cannot build the machine's image");
+    }
 }
 
 /// Machine N is `labN.example` at 192.0.2.N, and at 198.51.100.N for replication. It has the bridge
@@ -57,6 +90,7 @@ struct PortRange {
 pub fn boot<const N: usize>(hardware: Hardware) -> [Machine; N] {
     const { assert!(N <= 3, "the lab has network links for at most three machines") };
     assert!(std::env::var_os("GANTRY_LAB_PROGRAMS").is_some(), "run this with `cargo xtask lab`");
+    hardware.build_image();
     let ports = PortRange::reserve();
     let mut machines = std::array::from_fn(|index| {
         let mut machine = Machine::new(index as u16 + 1, hardware, ports.share());
@@ -66,7 +100,7 @@ pub fn boot<const N: usize>(hardware: Hardware) -> [Machine; N] {
     for machine in &mut machines {
         machine.wait_for_boot();
         machine.run(COPY_FILES);
-        if hardware == Hardware::Xen {
+        if hardware.has_xen() {
             machine.run("cp /opt/srv/vmlinux /srv");
         }
     }
@@ -108,8 +142,19 @@ impl Machine {
     /// Lets root log in to the other machines.
     pub fn install_ssh_key(&self) {
         let key = self.directory.path().join("key");
-        let install = "'umask 077; cat >/root/.ssh/id_ed25519'";
-        Shell::host().run(&format!("{} {install} <{}", self.launcher(), key.display()));
+        self.pipe_from(
+            &Shell::host(),
+            &format!("cat {}", key.display()),
+            "umask 077; cat >.ssh/id_ed25519",
+        );
+    }
+
+    /// Makes a port of the machine reachable on the host's loopback, and returns its number there.
+    pub fn forward_port(&self, port: u16) -> u16 {
+        let local = self.ports.first + FORWARDED_PORT_OFFSET + self.number;
+        let forward = format!("-O forward -L 127.0.0.1:{local}:127.0.0.1:{port}");
+        Shell::host().run(&format!("{} {forward}", self.launcher()));
+        local
     }
 
     /// Cuts the power by killing QEMU.
@@ -160,20 +205,12 @@ impl Machine {
             .arg(directory)
             .env("GANTRY_LAB_NODE", self.number.to_string())
             .env("GANTRY_LAB_PORT", self.ports.first.to_string())
-            .env("GANTRY_LAB_MIB", "2048")
+            .env("GANTRY_LAB_MIB", if self.hardware.has_xen() { "1280" } else { "2048" })
+            .envs(self.hardware.variables())
             // QEMU then holds the lock, even if it outlives the scenario.
             .stdin(self.ports.share().lock)
             .stdout(log.try_clone().expect("a descriptor"))
             .stderr(log);
-        if self.hardware == Hardware::Xen {
-            command.env("GANTRY_LAB_XEN", "single").env("GANTRY_LAB_MIB", "1280");
-        }
-        if self.hardware == Hardware::Watchdog {
-            command.env("GANTRY_LAB_WATCHDOG", "1");
-        }
-        if self.hardware == Hardware::Ganeti {
-            command.env("GANTRY_LAB_GANETI", "1");
-        }
         if directory.join("disk.qcow2").exists() {
             command.env("GANTRY_LAB_KEEP", "1");
         }

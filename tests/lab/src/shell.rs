@@ -17,6 +17,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+const PREAMBLE: &str = "set -euo pipefail; PATH=$PATH:/usr/local/bin:/usr/local/sbin";
+
 /// Exit codes from here upward come from `timeout`, the shell, a signal or ssh, not from the
 /// command.
 const FIRST_RESERVED_CODE: i32 = 124;
@@ -96,6 +98,24 @@ impl Shell {
         self.run(&format!("cat >{path} <<'END'\n{}\nEND", text.trim_end()));
     }
 
+    /// Runs `consumer` with the output that `producer` prints in another shell. Both must succeed.
+    #[track_caller]
+    pub fn pipe_from(&self, source: &Self, producer: &str, consumer: &str) {
+        Self::host().run(&format!(
+            "{} | {}",
+            source.command_line(producer),
+            self.command_line(consumer)
+        ));
+    }
+
+    /// The command of the host that runs `script` in this shell.
+    pub fn command_line(&self, script: &str) -> String {
+        let words = self.launcher.iter().cloned().chain([format!("{PREAMBLE}; {script}")]);
+        let quoted: Vec<_> =
+            words.map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
+        quoted.join(" ")
+    }
+
     /// Runs a script and leaves it to the caller to check the exit code.
     #[must_use]
     pub fn try_run(&self, script: &str) -> Output {
@@ -105,7 +125,7 @@ impl Shell {
         let status = Command::new("timeout")
             .args(["--foreground", COMMAND_TIMEOUT])
             .args(&self.launcher)
-            .arg(format!("set -euo pipefail; PATH=$PATH:/usr/local/bin:/usr/local/sbin\n{script}"))
+            .arg(format!("{PREAMBLE}\n{script}"))
             .current_dir(repository())
             .stdin(Stdio::null())
             .stdout(stdout)
