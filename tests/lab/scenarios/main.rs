@@ -14,6 +14,7 @@ mod network;
 mod one_writer;
 mod os;
 mod packets;
+mod parameters;
 mod power_loss;
 mod qa;
 mod readme;

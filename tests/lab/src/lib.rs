@@ -13,6 +13,7 @@ mod cluster;
 mod container;
 mod disk_model;
 mod machine;
+mod parameter_table;
 mod sandbox;
 mod servers;
 mod shell;
@@ -21,6 +22,7 @@ pub use cluster::{POLICY, form_cluster};
 pub use container::{Container, Network};
 pub use disk_model::DiskModel;
 pub use machine::{Hardware, Machine, boot};
+pub use parameter_table::ParameterTable;
 pub use sandbox::{LINUX, Sandbox};
 pub use shell::{Output, Shell, poll, repository};
 

@@ -1,0 +1,3 @@
+//! Observes the effect of each hypervisor parameter, for the table in `docs/parameters.md`.
+
+mod kvm;
