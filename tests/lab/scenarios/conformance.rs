@@ -1,5 +1,5 @@
-//! Runs the conformance suites of `storage/tests/it/lab.rs` against the real tools. The hypervisor
-//! suites are in the scripts `containers` and `xen`.
+//! Runs the conformance suites of `storage/tests/it/lab.rs` and `hv/tests/it/lab.rs` against the
+//! real tools.
 
 use gantry_lab::{Hardware, Machine, boot};
 
@@ -60,4 +60,16 @@ fn drbd_with_a_peer() {
     lab2.run(&format!("{TESTS} lab::pair::serves >/var/log/peer 2>&1 &"));
     lab2.wait_for("ss -ltn", ":1899");
     lab1.run_tests(&format!("{TESTS} lab::pair:: --skip serves"));
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn lxc_and_chroot() {
+    let [lab] = boot(Hardware::Plain);
+    lab.run("modprobe -a loop veth");
+    for module in ["lxc", "chroot"] {
+        lab.run_tests(&format!(
+            "GANTRY_TEST_GUEST=/srv/root.img hv-tests --ignored --test-threads=2 lab::{module}::"
+        ));
+    }
 }

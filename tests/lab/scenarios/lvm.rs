@@ -131,3 +131,17 @@ fn powercycle_resets_the_machine() {
     lab.run("gantry node powercycle --force lab1");
     lab.wait_for_reset();
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_tpm_has_its_state_on_a_volume_and_its_guest_has_a_cgroup() {
+    let lab = cluster();
+    lab.add_guest("-t plain -s 4M -H kvm:kvm_flag=disabled,tpm");
+    lab.run("cat /proc/$(cat /var/lib/gantry/run/kvm/*/pid)/cgroup")
+        .assert_matches("^0::/gantry-kvm/");
+    lab.run("gantry instance reboot --shutdown-timeout 0 web1");
+    lab.run("gantry instance shutdown --timeout 0 web1; lvchange -ay xenvg");
+    lab.assert_fails("cmp --bytes 65536 /dev/xenvg/*disk1 /dev/zero", "differ");
+    lab.remove_guest();
+    lab.run("lvs; find /sys/fs/cgroup/gantry* -mindepth 1 -type d").assert_is("");
+}

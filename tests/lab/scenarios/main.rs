@@ -4,6 +4,7 @@ mod adoption;
 mod backups;
 mod clone;
 mod conformance;
+mod containers;
 mod disks;
 mod drbd;
 mod firewall;
