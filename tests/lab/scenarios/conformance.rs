@@ -73,3 +73,10 @@ fn lxc_and_chroot() {
         ));
     }
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn xen() {
+    let [lab] = boot(Hardware::XenForHvm);
+    lab.run_tests("GANTRY_TEST_GUEST=/srv/hvm.img hv-tests --ignored --test-threads=1 lab::xen::");
+}

@@ -31,3 +31,4 @@ mod thin;
 mod unattended;
 mod upgrade;
 mod voter;
+mod xen;

@@ -3,6 +3,7 @@
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
 use crate::drbd::assert_in_sync;
+use crate::xen::HVPARAMS;
 
 /// Checks that the supervision tree has this actor of lab1, such as `hv/kvm`.
 fn assert_has_actor(lab: &Machine, actor: &str) {
@@ -105,12 +106,9 @@ fn kvm() {
 
 pub(crate) fn xen_cluster() -> Machine {
     let [lab] = boot(Hardware::Xen);
-    // Emulated processors cannot emulate the time stamp counter.
-    let options = "--enabled-hypervisors xen-pvm --enabled-disk-templates file \
-        --file-storage-dir /srv/disks \
-        -H 'xen-pvm:tsc_mode=native,kernel_path=/srv/vmlinux,initrd_path=/srv/initrd,\
-        kernel_args=quiet console=hvc0 cryptomgr.notests mitigations=off norandmaps'";
-    form_cluster(std::slice::from_ref(&lab), options);
+    let backends = "--enabled-hypervisors xen-pvm --enabled-disk-templates file";
+    let options = format!("{backends} --file-storage-dir /srv/disks {HVPARAMS}");
+    form_cluster(std::slice::from_ref(&lab), &options);
     lab
 }
 

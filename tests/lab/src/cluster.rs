@@ -95,7 +95,7 @@ impl Shell {
     /// Runs a command of Gantry without waiting for its job, and returns the id of that job.
     #[track_caller]
     pub fn submit(&self, command: &str) -> String {
-        self.run(&format!("{command} --submit --print-jobid")).last_capture(r"^(\d+)$")
+        self.run(&format!("{command} --submit --print-jobid")).last_capture(r"^(\d+)(:|$)")
     }
 
     /// Waits until the console of an instance, with its history, matches a regular expression.
