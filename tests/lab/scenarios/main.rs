@@ -2,6 +2,7 @@
 
 mod adoption;
 mod backups;
+mod burnin;
 mod clone;
 mod conformance;
 mod containers;
@@ -10,6 +11,7 @@ mod drbd;
 mod firewall;
 mod kvm;
 mod lvm;
+mod maintenance;
 mod migrate;
 mod network;
 mod one_writer;
