@@ -4,6 +4,8 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
+use crate::verify::Finding;
+
 pub(crate) const STATE_COMMAND: &str = r"drbdsetup events2 --now all | tr '\n' ' '";
 pub(crate) const IN_SYNC_PATTERN: &str = "role:Primary .*connection:Connected role:Secondary \
     .* disk:UpToDate .*Established peer-disk:UpToDate";
@@ -40,20 +42,6 @@ pub(crate) fn remove_and_check(machines: &[&Machine]) {
         machine.run("drbdsetup show").assert_lacks("^resource");
         machine.run("dmesg").assert_lacks("BUG:|Oops|general protection");
     }
-}
-
-/// Checks that `verify` reports `code`, runs the command that it recommends on `node`, and waits
-/// for the finding to clear.
-#[track_caller]
-fn follow_advice(master: &Machine, code: &str, node: &Machine) {
-    // Some findings are warnings, which leave the exit code at 0.
-    let report = master.try_run("gantry cluster verify --live --error-codes");
-    let finding = report.text().lines().find(|line| line.contains(&format!(":{code}:")));
-    let advice = finding.and_then(|line| line.split_once("run `")?.1.split('`').next());
-    let advice = advice.unwrap_or_else(|| panic!("no advice for {code}: {report}"));
-    node.run(&advice.replace("gnt-", "gantry "));
-    let verify = "gantry cluster verify --error-codes";
-    master.wait_for(&format!("{verify} | sed -En '/:({code}|ENODERPC):/p' | wc -l"), "^0$");
 }
 
 #[test]
@@ -101,21 +89,21 @@ fn replicas_are_reported_and_the_advice_of_verify_repairs_them() {
     lab1.run("gantry cluster verify --live");
 
     lab2.run("printf /bin/echo >/sys/module/drbd/parameters/usermode_helper");
-    follow_advice(&lab1, "ENODEDRBDHELPER", &lab2);
+    Finding::wait_for(&lab1, "ENODEDRBDHELPER").repair_on(&lab2);
 
     lab2.run("lvcreate -q -y -an -Zn -L 4M -n stray xenvg");
-    follow_advice(&lab1, "ENODEORPHANLV", &lab2);
+    Finding::wait_for(&lab1, "ENODEORPHANLV").repair_on(&lab2);
 
     let stray = "00000000-0000-4000-8000-000000000001";
     let is_drbd_9 = lab2.run("cat /sys/module/drbd/version").text().starts_with("9.");
     lab2.run(&format!("drbdsetup new-resource {stray} {}", if is_drbd_9 { "0" } else { "" }));
     lab2.run(&format!("drbdsetup new-minor {stray} 999 0"));
-    follow_advice(&lab1, "ENODEDRBD", &lab2);
+    Finding::wait_for(&lab1, "ENODEDRBD").repair_on(&lab2);
 
     let disk = lab1.run("gantry instance list --no-headers -o disk.uuid/0");
     lab2.run(&format!("drbdsetup down {}; lvremove -q -f xenvg", disk.text()));
     lab1.assert_fails("gantry cluster verify-disks", "lab2.example volume xenvg/");
-    follow_advice(&lab1, "EINSTANCEMISSINGDISK", &lab1);
+    Finding::wait_for(&lab1, "EINSTANCEMISSINGDISK").repair_on(&lab1);
     remove_and_check(&[&lab1, &lab2]);
 }
 

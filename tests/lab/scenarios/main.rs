@@ -1,5 +1,6 @@
 //! Scenarios on real hypervisors and storage. `cargo xtask lab NAME` runs them; see `gantry_lab`.
 
+mod admin;
 mod adoption;
 mod backups;
 mod burnin;
@@ -32,5 +33,6 @@ mod smoke;
 mod thin;
 mod unattended;
 mod upgrade;
+mod verify;
 mod voter;
 mod xen;

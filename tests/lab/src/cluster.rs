@@ -12,9 +12,10 @@ pub const POLICY: &str = "--ipolicy-bounds-specs \
 /// only voter, because emulated machines on a busy host would lose elections. Guests have 32 MiB.
 pub fn form_cluster(machines: &[Machine], options: &str) {
     let (master, others) = machines.split_first().expect("there is a machine");
+    let number = master.number();
     master.run(&format!(
-        "gantry cluster init --node-name lab1.example -s 198.51.100.1 --candidate-pool-size 1 \
-         -B memory=32 {POLICY} {options} c.example"
+        "gantry cluster init --node-name lab{number}.example -s 198.51.100.{number} \
+         --candidate-pool-size 1 -B memory=32 {POLICY} {options} c.example"
     ));
     master.start_daemon();
     for machine in others {

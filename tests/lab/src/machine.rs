@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::ops::Deref;
+use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use tempfile::TempDir;
@@ -137,6 +138,11 @@ impl Machine {
 
     pub(crate) fn hardware(&self) -> Hardware {
         self.hardware
+    }
+
+    /// The file with which the host's ssh reaches the machine.
+    pub fn ssh_config(&self) -> PathBuf {
+        self.directory.path().join("ssh_config")
     }
 
     /// Lets root log in to the other machines.
