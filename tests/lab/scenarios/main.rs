@@ -5,6 +5,7 @@ mod adoption;
 mod backups;
 mod burnin;
 mod clone;
+mod cloud;
 mod conformance;
 mod containers;
 mod disks;

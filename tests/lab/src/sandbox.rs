@@ -107,8 +107,13 @@ impl Sandbox {
 
     /// Creates a cluster whose only voter is node `a`. Its disks are in `shared` and `local`.
     pub fn init_cluster(&self, options: &str) {
+        self.init_cluster_at("127.0.0.1:22811", options);
+    }
+
+    /// Like [`Self::init_cluster`], with the address that node `a` listens on.
+    pub fn init_cluster_at(&self, address: &str, options: &str) {
         self.run(&format!(
-            "gantry cluster init --node-name a --address 127.0.0.1:22811 --candidate-pool-size 1 \
+            "gantry cluster init --node-name a --address {address} --candidate-pool-size 1 \
              --enabled-disk-templates sharedfile,file --shared-file-storage-dir /run/lab/shared \
              --file-storage-dir /run/lab/local {POLICY} {options} lab.example"
         ));

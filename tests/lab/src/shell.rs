@@ -59,6 +59,14 @@ impl Shell {
         Self::new("host", &["bash", "-c"])
     }
 
+    /// Returns a shell that passes each script to `command` in this one, which must be local.
+    #[must_use]
+    pub fn nest(&self, name: &str, command: &str) -> Self {
+        let mut launcher = self.launcher.clone();
+        launcher.push(format!("{command} \"$0\""));
+        Self { name: name.to_owned(), launcher }
+    }
+
     /// Runs a script that must succeed.
     #[track_caller]
     pub fn run(&self, script: &str) -> Output {
