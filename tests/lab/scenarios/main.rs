@@ -11,6 +11,7 @@ mod containers;
 mod disks;
 mod drbd;
 mod firewall;
+mod hardware;
 mod kvm;
 mod lvm;
 mod maintenance;

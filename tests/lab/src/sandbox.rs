@@ -120,11 +120,15 @@ impl Sandbox {
         self.start_daemon("a");
     }
 
-    /// Adds a node that listens on `address`, and starts its daemon.
+    /// Adds a node that listens on `address`, and starts its daemon. If a network namespace has
+    /// the node's name, the node runs there.
     pub fn add_node(&self, name: &str, address: &str) {
         let added = self.run(&format!("gantry node add {name}"));
-        let token = added.join_token();
-        self.run(&format!("gantry join --state-dir /run/lab/{name} --address {address} {token}"));
+        self.run(&format!(
+            r#"[ ! -e /run/netns/{name} ] || set -- ip netns exec {name}
+            "$@" gantry join --state-dir /run/lab/{name} --address {address} {}"#,
+            added.join_token()
+        ));
         self.start_daemon(name);
     }
 
@@ -136,6 +140,7 @@ impl Sandbox {
             r#"echo /run/lab >{node}/image-paths
             printf '%s\n' /run/lab/shared /run/lab/local >{node}/file-storage-paths
             [ ! -e release ] || set -- "$REPO/tests/lab/with-qemu" "$(cat release)"
+            [ ! -e /run/netns/{node} ] || set -- ip netns exec {node} "$@"
             "$@" gantry daemon --state-dir /run/lab/{node} >>{node}.log 2>&1 99</etc &
             echo $! >{node}.pid"#
         ));
