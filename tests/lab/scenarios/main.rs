@@ -8,6 +8,7 @@ mod clone;
 mod cloud;
 mod conformance;
 mod containers;
+mod crash;
 mod disks;
 mod drbd;
 mod firewall;

@@ -17,6 +17,7 @@ mod parameter_table;
 mod sandbox;
 mod servers;
 mod shell;
+mod write_log;
 
 pub use cluster::{POLICY, form_cluster};
 pub use container::{Container, Network};
@@ -25,6 +26,7 @@ pub use machine::{Hardware, Machine, boot};
 pub use parameter_table::ParameterTable;
 pub use sandbox::{LINUX, Sandbox};
 pub use shell::{Output, Shell, poll, repository};
+pub use write_log::WriteLog;
 
 /// Reads a number from an environment variable, such as `SEED`.
 pub fn number_from_env(variable: &str, default: u64) -> u64 {

@@ -1,0 +1,66 @@
+//! Finds lost writes in the console output of `hv/guest/writer.S`.
+
+use std::collections::BTreeSet;
+
+/// What the guest has reported so far. A console repeats its history after each reconnect.
+#[derive(Debug, Default)]
+pub struct WriteLog {
+    last_acknowledged: u64,
+    current_boot: u64,
+    checked_boots: BTreeSet<u64>,
+}
+
+impl WriteLog {
+    /// Takes the next complete line.
+    ///
+    /// # Panics
+    /// If the line shows that an acknowledged block is missing or damaged.
+    pub fn record(&mut self, line: &str) {
+        assert!(!line.starts_with("LOST"), "the guest reports {line}");
+        let Some((word, number)) = line.trim().rsplit_once(' ') else { return };
+        let Ok(number) = number.parse() else { return };
+        match word {
+            "ACK" => self.last_acknowledged = self.last_acknowledged.max(number),
+            // A reset can interrupt a line.
+            _ if word.ends_with("BOOT") => self.current_boot = number,
+            "FOUND" if self.checked_boots.insert(self.current_boot) => {
+                let expected = self.last_acknowledged;
+                assert!(number >= expected, "the disk ends at block {number} of {expected}");
+            }
+            _ => {}
+        }
+    }
+
+    /// The number of the last block whose write has returned.
+    pub fn last_acknowledged(&self) -> u64 {
+        self.last_acknowledged
+    }
+
+    /// How many boots have found all blocks.
+    pub fn n_boots(&self) -> usize {
+        self.checked_boots.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replay(lines: &str) -> WriteLog {
+        let mut log = WriteLog::default();
+        lines.split(", ").for_each(|line| log.record(line));
+        log
+    }
+
+    #[test]
+    #[should_panic(expected = "block 8 of 9")]
+    fn a_boot_from_an_older_disk_is_a_loss() {
+        replay("BOOT 1, FOUND 0, ACK 9, ACK 1BOOT 2, FOUND 8");
+    }
+
+    #[test]
+    fn repeated_and_truncated_lines_are_no_loss() {
+        let log = replay("BOOT 1, FOUND 0, ACK 19, BOOT 1, FOUND 0, BOOT 2, FOUND 1 was cut");
+        assert_eq!((log.last_acknowledged(), log.n_boots()), (19, 1));
+    }
+}
