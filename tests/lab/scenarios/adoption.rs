@@ -19,6 +19,7 @@ fn ganeti_cluster() -> [Machine; 3] {
             machine.number(),
             include_str!("../ganeti/prepare-node")
         ));
+        machine.run(include_str!("../ganeti/add-os"));
         machine.write("/usr/bin/systemctl", include_str!("../ganeti/systemctl"));
         machine.run("chmod +x /usr/bin/systemctl");
     }

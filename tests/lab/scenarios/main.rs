@@ -11,6 +11,7 @@ mod containers;
 mod crash;
 mod disks;
 mod drbd;
+mod exchange;
 mod firewall;
 mod hardware;
 mod kvm;

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::ops::Deref;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
@@ -51,6 +52,11 @@ impl Network {
         network.run("ip link add switch up address 52:54:00:00:00:fe type bridge");
         network.run("ip address add 192.0.2.254/24 dev switch");
         network
+    }
+
+    /// The host's path of `/srv/shared`.
+    pub fn shared_dir(&self) -> &Path {
+        self.shared.path()
     }
 
     /// Boots a copy of a directory from `tests/lab/debian`.

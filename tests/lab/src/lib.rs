@@ -12,6 +12,7 @@
 mod cluster;
 mod container;
 mod disk_model;
+mod ganeti;
 mod machine;
 mod parameter_table;
 mod sandbox;
@@ -22,6 +23,7 @@ mod write_log;
 pub use cluster::{POLICY, form_cluster};
 pub use container::{Container, Network};
 pub use disk_model::DiskModel;
+pub use ganeti::{GanetiCluster, GanetiVersion};
 pub use machine::{Hardware, Machine, boot};
 pub use parameter_table::ParameterTable;
 pub use sandbox::{LINUX, Sandbox};
