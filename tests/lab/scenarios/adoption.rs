@@ -1,6 +1,8 @@
 //! Adopts a real Ganeti cluster while its guests write, as `docs/adoption.md` describes it.
 
-use gantry_lab::{Hardware, Machine, POLICY, boot};
+mod systemd;
+
+use gantry_lab::{Hardware, Machine, POLICY, Shell, boot};
 
 /// The guests that run from the beginning to the end.
 const GUESTS: [&str; 3] = ["drbd1", "plain1", "file1"];
@@ -61,7 +63,7 @@ fn ganeti_cluster() -> [Machine; 3] {
 /// The guest checks each block before it overwrites it, and stops at the first that is wrong. So
 /// 256 more blocks show that it has lost none.
 #[track_caller]
-fn assert_writes(machine: &Machine, console: &str) {
+fn assert_writes(machine: &Shell, console: &str) {
     let last_block = format!(
         "{{ timeout 4 {console} || [ $? = 124 ]; }} | grep -ao 'ACK [0-9]*' | \
          tail -n 2 | sed -n '1s/ACK //p'"
@@ -71,7 +73,7 @@ fn assert_writes(machine: &Machine, console: &str) {
 }
 
 #[track_caller]
-fn assert_writes_under_ganeti(machine: &Machine, guest: &str) {
+fn assert_writes_under_ganeti(machine: &Shell, guest: &str) {
     assert_writes(
         machine,
         &format!("socat -u UNIX:/run/ganeti/kvm-hypervisor/ctrl/{guest}.serial -"),
@@ -86,7 +88,7 @@ fn assert_all_write_under_gantry(master: &Machine) {
 }
 
 #[track_caller]
-fn assert_verifies(master: &Machine, command: &str) {
+fn assert_verifies(master: &Shell, command: &str) {
     master.wait_for(command, "").assert_lacks("ERROR|WARNING");
 }
 
@@ -103,7 +105,7 @@ fn kill_daemon_during_move(machine: &Machine, guest: &str) {
 }
 
 /// Runs a command, and kills it when it prints `line`.
-fn interrupt(machine: &Machine, command: &str, line: &str) {
+fn interrupt(machine: &Shell, command: &str, line: &str) {
     machine.run(&format!(
         ": >/tmp/output; {command} >>/tmp/output 2>&1 &
          until grep -q '{line}' /tmp/output; do
@@ -113,7 +115,7 @@ fn interrupt(machine: &Machine, command: &str, line: &str) {
     ));
 }
 
-fn list_instances(master: &Machine, command: &str) -> String {
+fn list_instances(master: &Shell, command: &str) -> String {
     master.run(&format!("{command} {LIST_OPTIONS}")).text().to_owned()
 }
 

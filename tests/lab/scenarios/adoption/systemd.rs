@@ -1,0 +1,180 @@
+//! Adoptions with the real packages and services of both programs, and what can go wrong in them.
+
+use gantry_lab::{GanetiCluster, GanetiVersion, Shell};
+
+use super::{assert_verifies, assert_writes, assert_writes_under_ganeti, interrupt};
+
+const START: &str = "gantry adopt start --force";
+const HAND_BACK: &str = "gantry adopt hand-back --force";
+const STAGE: &str = "/var/lib/gantry-adoption/stage";
+
+/// Creates a cluster with `web1` on lab2. Without its boot sector, it would not survive a restart.
+fn cluster<const N: usize>(version: GanetiVersion, options: &str) -> GanetiCluster<N> {
+    let cluster = GanetiCluster::create(version);
+    let master = &cluster.nodes[0];
+    master.run(&format!(
+        "gnt-instance add --no-name-check --no-ip-check -o writer -s 8M -n lab2 {options} web1"
+    ));
+    assert_writes_under_ganeti(&cluster.nodes[1], "web1");
+    master.run("dd if=/dev/zero of=$(ls /srv/shared/disks/web1/*) count=1 conv=notrunc");
+    cluster
+}
+
+#[track_caller]
+fn assert_writes_under_gantry(node: &Shell) {
+    assert_writes(node, "gantry instance console web1");
+}
+
+fn has_master_ip(node: &Shell) -> bool {
+    node.run("ip address show to 192.0.2.100").matches("inet")
+}
+
+fn adopt_hand_back_and_replace(version: GanetiVersion) {
+    let cluster = cluster(version, "");
+    let [lab1, lab2] = &cluster.nodes;
+    lab1.run(START).assert_lacks("still with Ganeti");
+    lab2.run("systemctl restart gantry ganeti; ganeti-watcher || true");
+    lab2.assert_fails("pgrep -x ganeti-noded", "");
+    assert_writes_under_gantry(lab1);
+    assert_verifies(lab1, "gantry cluster verify --live");
+
+    lab2.run(HAND_BACK).assert_lacks("Warning");
+    assert!(has_master_ip(lab2) && !has_master_ip(lab1));
+    lab2.run("systemctl restart ganeti");
+    assert_writes_under_ganeti(lab2, "web1");
+    assert_verifies(lab2, "gnt-cluster verify");
+
+    lab2.run(&format!("{START}; gantry adopt commit --force"));
+    for node in &cluster.nodes {
+        node.run("apt-get install --yes /srv/shared/gantry-ganeti-commands_*.deb");
+    }
+    lab1.run("gnt-instance migrate -f --non-live -n lab1 web1");
+    assert_writes_under_gantry(lab1);
+    assert_verifies(lab1, "gnt-cluster verify --live");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn ganeti_3_0_is_adopted_handed_back_on_another_node_and_replaced() {
+    adopt_hand_back_and_replace(GanetiVersion::V3_0);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn ganeti_3_1_is_adopted_handed_back_on_another_node_and_replaced() {
+    adopt_hand_back_and_replace(GanetiVersion::V3_1);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_guest_that_cannot_move_keeps_running_and_has_its_console() {
+    let cluster = cluster(GanetiVersion::V3_1, "-H kvm:disk_type=ide");
+    let [lab1, lab2] = &cluster.nodes;
+    lab1.run(START).assert_matches("still with Ganeti");
+    assert_writes_under_gantry(lab1);
+    lab1.run(HAND_BACK);
+    assert_writes_under_ganeti(lab2, "web1");
+}
+
+/// The guest is large, so that the daemon can be frozen while QEMU is sending it.
+#[test]
+#[ignore = "needs the lab"]
+fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
+    let trace = "-H 'kvm:kvm_extra=-trace migrate_set_state -D /run/qemu%d.log' -B memory=2G";
+    let cluster = cluster(GanetiVersion::V3_0, trace);
+    let [lab1, lab2, _] = &cluster.nodes;
+    lab1.run(START);
+    lab2.run(
+        "daemon=$(systemctl show --value -p MainPID gantry)
+         truncate -s 0 /run/qemu*.log
+         until grep -a active /run/qemu*.log; do sleep 0.01; done && kill -STOP $daemon &",
+    );
+    lab1.run(&format!("{HAND_BACK} >/tmp/output 2>&1 &"));
+    lab2.wait_for("cat /run/qemu*.log", "completed");
+    lab2.run("systemctl stop --no-block gantry; systemctl kill --signal KILL gantry");
+    lab1.run("gantry node modify -f --offline yes lab2");
+    lab1.wait_for("cat /tmp/output", "did not get");
+
+    lab2.run("systemctl start gantry");
+    lab1.wait_for("gantry node modify -f --offline no lab2", "");
+    assert_writes_under_gantry(lab1);
+    lab2.run("pgrep -c qemu-system").assert_is("1");
+    lab1.run(HAND_BACK);
+    assert_writes_under_ganeti(lab2, "web1");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn only_a_node_that_is_off_can_be_left_out() {
+    let mut cluster = cluster(GanetiVersion::V3_1, "");
+    let [lab1, lab2, lab3] = &mut cluster.nodes;
+    interrupt(lab1, START, "Starting Gantry on lab3");
+    let hand_back = format!("{HAND_BACK} --lost-node lab3.example");
+    for fault in ["rm .ssh/authorized_keys", "systemctl stop ssh"] {
+        lab3.run(fault);
+        lab1.assert_fails(&hand_back, "lab3.example is still up");
+    }
+
+    lab3.power_off();
+    lab1.run(&hand_back);
+    lab1.run("gnt-node list --no-headers -o offline lab3.example").assert_is("Y");
+    assert_writes_under_ganeti(lab2, "web1");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn two_hand_backs_at_once_leave_one_master() {
+    let cluster = cluster(GanetiVersion::V3_1, "");
+    let [lab1, lab2] = &cluster.nodes;
+    lab1.run(START);
+    let outputs = std::thread::scope(|scope| {
+        let threads = [lab1, lab2].map(|node| scope.spawn(|| node.try_run(HAND_BACK)));
+        threads.map(|thread| thread.join().expect("it does not panic"))
+    });
+    let [first, second] = &outputs;
+    assert_ne!(first.succeeded(), second.succeeded(), "{first}\n{second}");
+    for (node, output) in cluster.nodes.iter().zip(&outputs) {
+        assert_eq!(node.try_run("pgrep -x ganeti-wconfd").succeeded(), output.succeeded());
+    }
+    assert_writes_under_ganeti(lab2, "web1");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn an_unfinished_hand_back_does_not_end_a_later_adoption() {
+    let cluster = cluster(GanetiVersion::V3_1, "");
+    let [lab1, lab2] = &cluster.nodes;
+    lab1.run(START);
+    interrupt(lab1, HAND_BACK, "Starting Ganeti");
+    lab1.run(&format!("cp {STAGE} old-stage; {HAND_BACK}"));
+    lab2.run(&format!("gnt-cluster master-failover; {START}"));
+
+    lab1.run(&format!("cp old-stage {STAGE}"));
+    lab1.assert_fails(HAND_BACK, "adopted again");
+    assert_writes_under_gantry(lab1);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_filter_that_rejects_jobs_stops_neither_direction() {
+    let cluster = cluster(GanetiVersion::V3_0, "");
+    let [lab1, lab2] = &cluster.nodes;
+    for opcode in ["OP_NODE_ADD", "OP_CLUSTER_REDIST_CONF"] {
+        let predicates = format!(r#"[["opcode", ["=", "OP_ID", "{opcode}"]]]"#);
+        lab1.run(&format!("gnt-filter add --action=REJECT --predicates='{predicates}'"));
+    }
+    lab1.run(START);
+    lab1.run(HAND_BACK).assert_matches("run `gnt-cluster redist-conf` yourself");
+    assert!(has_master_ip(lab1));
+    assert_writes_under_ganeti(lab2, "web1");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn root_follows_no_link_that_ganetis_api_could_have_created() {
+    let cluster = GanetiCluster::create(GanetiVersion::V3_1);
+    let [lab] = &cluster.nodes;
+    lab.run("ln -sf /etc/hostname /var/lib/ganeti/rapi/users");
+    lab.assert_fails(START, "rapi/users");
+    lab.run("test ! -e /var/lib/gantry-gateway/users");
+}
