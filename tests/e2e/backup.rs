@@ -1,5 +1,5 @@
 //! Tests of exports and imports between real daemons. The lab tests cover exports from snapshots,
-//! and `tests/lab/scripts/exchange` covers the exchange with a real Ganeti.
+//! and the lab `exchange` covers the exchange with a real Ganeti.
 
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Tests of the cluster's image store with real daemons. `tests/lab/scripts/cloud` boots an image
+//! Tests of the cluster's image store with real daemons. The lab `cloud` boots an image
 //! and covers signatures.
 
 use std::io::{BufRead as _, BufReader, Write as _};

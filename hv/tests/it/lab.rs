@@ -1,6 +1,5 @@
-//! Runs the conformance suite on real Xen, LXC and chroot. `tests/lab/scripts/xen` and
-//! `tests/lab/scripts/containers` run it, one test at a time, and name the guest's disk in
-//! `GANTRY_TEST_GUEST`.
+//! Runs the conformance suite on real Xen, LXC and chroot. The lab's `conformance` scenarios run
+//! it, and name the guest's disk in `GANTRY_TEST_GUEST`.
 //!
 //! `docs/hypervisors.md` gives the reason for each group of cases that is left out.
 //!
