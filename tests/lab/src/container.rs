@@ -64,7 +64,12 @@ impl Network {
         let host = Shell::host();
         let root = TempDir::with_prefix_in("gantry-lab-", "/var/tmp").expect("a directory");
         let path = root.path().display().to_string();
-        host.run(&format!("cp -a {image}/. {path}; echo {hostname} >{path}/etc/hostname"));
+        // The mount hides its own directories. Removing a full copy would take up to a minute.
+        host.run(&format!(
+            "cd {path}; mkdir -m 755 upper work
+             mount -t overlay -o lowerdir={image},upperdir=upper,workdir=work lab {path}
+             echo {hostname} >{path}/etc/hostname"
+        ));
         // Otherwise two containers would derive the same MAC addresses.
         host.run(&format!("systemd-id128 new >{path}/etc/machine-id"));
         let hostname = hostname.to_owned();
@@ -186,5 +191,6 @@ impl Drop for Container {
             println!("{}", Shell::host().try_run(&console).text());
         }
         self.power_off();
+        clean_up(&format!("umount --lazy {}", self.root.path().display()));
     }
 }
