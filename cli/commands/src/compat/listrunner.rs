@@ -68,7 +68,7 @@ pub(crate) struct Args {
     help: Option<bool>,
 }
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
     let hosts = read_hosts(&args)?;
     let machine = ctx.machine.clone();
     let mut files = args.executable.iter().chain(&args.auxfile);
@@ -77,6 +77,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     } else if !args.logdir.is_dir() {
         let text = format!("--logdir: there is no directory {}", args.logdir.display());
         return Err(CommandError::argument(text));
+    }
+    for path in args.executable.iter_mut().chain(&mut args.auxfile) {
+        *path = std::path::absolute(&path)?;
     }
     let runs = Vec::from_iter(hosts.iter().map(|host| run_on_host(machine.as_ref(), host, &args)));
     let mut results = futures_util::stream::iter(runs).buffered(args.batch_size.into());

@@ -131,7 +131,7 @@ pub trait Tools {
     /// Runs the scripts in the hook directory `watcher`, and returns a line for each that fails.
     fn run_watcher_hooks(&self, state_dir: PathBuf) -> BoxFuture<'_, Vec<String>>;
 
-    /// Runs a local program and returns its output. `argv` includes the program's path.
+    /// Runs a local program in `/`, and returns its output. `argv` includes the program's path.
     fn run_program(
         &self,
         argv: Vec<String>,
