@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -169,9 +170,14 @@ pub struct FileLock {
 }
 
 impl FileLock {
+    /// The file is private, because anybody who may read it could hold the lock.
+    fn open(path: &Path) -> io::Result<File> {
+        OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)
+    }
+
     /// Takes the lock, and waits for it if necessary.
     pub fn acquire(path: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+        let file = Self::open(path)?;
         let held = Flock::lock(file, FlockArg::LockExclusive)
             .map_err(|(_, errno)| io::Error::from(errno))?;
         Ok(Self { _held: held })
@@ -179,7 +185,7 @@ impl FileLock {
 
     /// Takes the lock if it is free; returns `None` otherwise.
     pub fn try_acquire(path: &Path) -> io::Result<Option<Self>> {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+        let file = Self::open(path)?;
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(held) => Ok(Some(Self { _held: held })),
             Err((_, Errno::EWOULDBLOCK)) => Ok(None),
@@ -305,6 +311,14 @@ mod tests {
             assert!(content.starts_with(b"content") && content[7..].iter().all(|byte| *byte == 0));
             assert_eq!(content.len(), 70_000);
         }
+    }
+
+    #[test]
+    fn no_other_user_can_open_a_lock() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let path = dir.path().join("lock");
+        FileLock::acquire(&path).expect("free");
+        assert_eq!(path.metadata().expect("exists").mode() & 0o077, 0);
     }
 
     #[test]
