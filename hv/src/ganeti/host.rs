@@ -29,6 +29,8 @@ pub struct GanetiGuest {
     pub(crate) epoch: RunEpoch,
     pub(crate) memory: MiB,
     pub(crate) vcpus: u32,
+    /// Its QEMU when the record was written. Ganeti's pid file may be deleted later.
+    qemu: Option<ProcessIdentity>,
 }
 
 impl From<&GuestSpec> for GanetiGuest {
@@ -40,6 +42,7 @@ impl From<&GuestSpec> for GanetiGuest {
             epoch: spec.epoch,
             memory: spec.memory,
             vcpus: spec.vcpus,
+            qemu: None,
         }
     }
 }
@@ -90,13 +93,18 @@ impl GanetiHost {
     /// # Errors
     /// Fails if the pid file or the process cannot be read.
     pub fn find_qemu(&self, guest: &GanetiGuest) -> Result<Option<ProcessIdentity>, HvError> {
+        let to_error =
+            |source| HvError::Process { attempt: "look for", instance: guest.instance, source };
+        if let Some(recorded) = self.read_record(guest.instance)?.and_then(|record| record.qemu)
+            && recorded.is_alive().map_err(to_error)?
+        {
+            return Ok(Some(recorded));
+        }
         let pid_file = self.kvm_path(&format!("pid/{}", guest.name));
         let bytes = durable::read(&pid_file).map_err(io_error("read", &pid_file))?;
         let Ok(pid) = String::from_utf8_lossy(&bytes.unwrap_or_default()).trim().parse() else {
             return Ok(None);
         };
-        let to_error =
-            |source| HvError::Process { attempt: "look for", instance: guest.instance, source };
         // The file outlives a killed QEMU, whose pid may have been used again.
         let process = ProcessIdentity::from_pid(pid).map_err(to_error)?;
         let arguments = read_command_line(pid).map_err(to_error)?.unwrap_or_default();
@@ -134,7 +142,8 @@ impl GanetiHost {
     /// Writes a record that does not count until [`Self::publish_record`].
     pub(crate) fn stage_record(&self, guest: &GanetiGuest) -> Result<(), HvError> {
         let path = self.staged_path(guest.instance);
-        let write = || durable::write(&path, &serde_json::to_vec(guest)?);
+        let record = GanetiGuest { qemu: self.find_qemu(guest)?, ..guest.clone() };
+        let write = || durable::write(&path, &serde_json::to_vec(&record)?);
         write().map_err(io_error("write", &path))
     }
 

@@ -145,6 +145,16 @@ impl WithGanetiGuests {
         Ok(stopped)
     }
 
+    /// A QEMU can be killed even if Ganeti's library or its files are gone.
+    async fn request_stop(&self, guest: &GanetiGuest, force: bool) -> Result<(), HvError> {
+        if force && let Some(qemu) = self.host.find_qemu(guest)? {
+            let instance = guest.instance;
+            qemu.kill().map_err(|source| HvError::Process { attempt: "kill", instance, source })?;
+            return Ok(());
+        }
+        self.host.call(&Call::Stop { guest, force }).await
+    }
+
     async fn stop_ganeti(
         &self,
         guest: &GanetiGuest,
@@ -166,7 +176,7 @@ impl WithGanetiGuests {
             n_kills += u32::from(force);
             asked |= !force;
             // Some hypervisors report an error while the guest is shutting down.
-            last_attempt = self.host.call::<()>(&Call::Stop { guest, force }).await;
+            last_attempt = self.request_stop(guest, force).await;
             if self.query_ganeti(guest.instance).await?.is_some() {
                 tokio::time::sleep(STOP_INTERVAL).await;
             }

@@ -207,6 +207,8 @@ impl KvmHypervisor {
         };
         let accept = Call::Accept { guest: IncomingGuest::new(&spec, &paths), socket: &socket };
         ganeti.call_with::<()>(command, &accept).await?;
+        // The first record lets a recovery find the guest. This one adds the new process.
+        ganeti.stage_record(&GanetiGuest::from(&spec))?;
         let target = self.connect_to_ganeti(&spec).await?;
         let paused_at = source.send(&target, &socket, &spec).await?;
         ganeti.publish_record(instance)?;

@@ -250,3 +250,15 @@ async fn a_new_daemon_leaves_one_running_process() {
         node.assert_runs_only_with(owner).await;
     }
 }
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn a_guest_is_found_and_killed_without_ganetis_files() {
+    let node = Node::new("").await;
+    std::fs::remove_dir_all(&node.host.run_dir).unwrap();
+    let both: Box<dyn Hypervisor> =
+        Box::new(WithGanetiGuests::new(node.kvm.clone(), node.host.clone()));
+    assert_eq!(both.list().await.unwrap().guests[0].pid, Some(node.source.pid));
+    both.kill(node.spec.instance).await.unwrap();
+    assert!(!node.source.is_alive().unwrap());
+}
