@@ -35,6 +35,12 @@ const CRONTAB: &str = "/etc/cron.d/ganeti";
 /// cron ignores names with a dot.
 const DISABLED_CRONTAB: &str = "/etc/cron.d/ganeti.disabled-by-gantry";
 const DAEMON_UTIL: &str = "/usr/lib/ganeti/daemon-util";
+const ENSURE_DIRS: &str = "/usr/lib/ganeti/ensure-dirs";
+const RUN_DIR: &str = "/run/ganeti";
+
+/// The directories in [`RUN_DIR`] that describe running guests. Root acts on what they contain.
+const GUEST_DIRS: [&str; 5] =
+    ["chroot-hypervisor", "instance-disks", "kvm-hypervisor", "lxc", "xen-hypervisor"];
 
 /// Each of Ganeti's eight daemons may take 30 seconds to stop. More only delays the error.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
@@ -123,6 +129,32 @@ pub(crate) async fn silence() -> Result<(), AdoptError> {
             "a daemon of Ganeti still runs; see `pgrep -a ganeti-`, and end it".to_owned(),
         ));
     }
+    protect_run_dir()
+}
+
+/// Lets only root change the directory, so that [`check_guest_dirs`] stays true.
+fn protect_run_dir() -> Result<(), AdoptError> {
+    durable::create_dir(Path::new(RUN_DIR))
+        .and_then(|()| std::os::unix::fs::chown(RUN_DIR, Some(0), None))
+        .and_then(|()| std::fs::set_permissions(RUN_DIR, Permissions::from_mode(0o755)))
+        .map_err(failed_to(format!("give {RUN_DIR} to root")))
+}
+
+/// Refuses descriptions of guests that another user than root could have written.
+pub(crate) fn check_guest_dirs() -> Result<(), AdoptError> {
+    for path in GUEST_DIRS.map(|name| format!("{RUN_DIR}/{name}")) {
+        let found = match std::fs::symlink_metadata(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            found => found.map_err(failed_to(format!("inspect {path}")))?,
+        };
+        let others_may_write =
+            found.mode() & 0o002 != 0 || (found.mode() & 0o020 != 0 && found.gid() != 0);
+        if !found.is_dir() || found.uid() != 0 || others_may_write {
+            return Err(AdoptError(format!(
+                "{path} must be a directory that only root can change"
+            )));
+        }
+    }
     Ok(())
 }
 
@@ -149,6 +181,7 @@ pub(crate) async fn revive() -> Result<(), AdoptError> {
     }
     move_if_present(HIDDEN_CERTIFICATE, CERTIFICATE)?;
     move_if_present(DISABLED_CRONTAB, CRONTAB)?;
+    run_program(&[ENSURE_DIRS]).await?;
     // Without systemd, Ganeti cannot start its daemons if some of them run already.
     if run_program(&[DAEMON_UTIL, "start-all"]).await.is_err() {
         run_program(&[DAEMON_UTIL, "stop-all"]).await?;

@@ -53,6 +53,8 @@ pub(crate) struct NodeSurvey {
 }
 
 pub(super) async fn run(inspection: Inspection) -> Result<NodeSurvey, AdoptError> {
+    // Even the list of guests is read from there.
+    ganeti::check_guest_dirs()?;
     let mut survey = NodeSurvey::default();
     let node = format!("node {}", inspection.name);
     check_installation(&node, &inspection, &mut survey.report).await?;

@@ -178,3 +178,20 @@ fn root_follows_no_link_that_ganetis_api_could_have_created() {
     lab.assert_fails(START, "rapi/users");
     lab.run("test ! -e /var/lib/gantry-gateway/users");
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn only_root_may_describe_the_running_guests() {
+    let cluster = GanetiCluster::create(GanetiVersion::V3_1);
+    let [lab] = &cluster.nodes;
+    let directory = "/run/ganeti/kvm-hypervisor";
+    lab.run(&format!("mkdir -p {directory}; chown nobody {directory}"));
+    lab.assert_fails(START, "only root can change");
+
+    let show_owner = "stat -c '%U %a' /run/ganeti";
+    let original = lab.run(show_owner);
+    lab.run(&format!("chown root {directory}; {START}"));
+    lab.run(show_owner).assert_is("root 755");
+    lab.run(HAND_BACK);
+    lab.run(show_owner).assert_is(original.text());
+}
