@@ -124,7 +124,11 @@ pub(crate) async fn silence() -> Result<(), AdoptError> {
     // A service manager would miss the daemons that the watcher has started.
     run_program(&[DAEMON_UTIL, "stop-all"]).await?;
     // One that was started by hand has no pid file, and a watcher may just have started another.
-    if run_program(&["pgrep", "-x", "ganeti-(noded|luxid|wconfd)", "-r", "R,S,D,T"]).await.is_ok() {
+    let master_uid =
+        std::fs::metadata(DATA_DIR).map_err(failed_to(format!("inspect {DATA_DIR}")))?.uid();
+    let users = format!("0,{master_uid}");
+    let find = ["pgrep", "-x", "ganeti-(noded|luxid|wconfd)", "-r", "R,S,D,T", "-U", &users];
+    if run_program(&find).await.is_ok() {
         return Err(AdoptError(
             "a daemon of Ganeti still runs; see `pgrep -a ganeti-`, and end it".to_owned(),
         ));

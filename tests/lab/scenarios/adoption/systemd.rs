@@ -195,3 +195,14 @@ fn only_root_may_describe_the_running_guests() {
     lab.run(HAND_BACK);
     lab.run(show_owner).assert_is(original.text());
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn another_user_cannot_hold_up_an_adoption() {
+    let cluster = GanetiCluster::create(GanetiVersion::V3_1);
+    let [lab] = &cluster.nodes;
+    let as_nobody = "setpriv --reuid nobody --regid nogroup --clear-groups";
+    lab.run(&format!("cp /bin/sleep /srv/ganeti-noded; {as_nobody} /srv/ganeti-noded 1h &"));
+    lab.run(START);
+    lab.assert_fails(&format!("{as_nobody} flock /run/gantry-adopt.lock true"), "denied");
+}
