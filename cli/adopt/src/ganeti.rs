@@ -183,7 +183,10 @@ pub(crate) async fn revive() -> Result<(), AdoptError> {
     if Path::new(DRAIN_FLAG).exists() {
         durable::remove(Path::new(DRAIN_FLAG)).map_err(failed_to("undrain Ganeti's queue"))?;
     }
-    move_if_present(HIDDEN_CERTIFICATE, CERTIFICATE)?;
+    // A lost node that Ganeti has added again has both, and the hidden one may be outdated.
+    if is_silenced() {
+        move_if_present(HIDDEN_CERTIFICATE, CERTIFICATE)?;
+    }
     move_if_present(DISABLED_CRONTAB, CRONTAB)?;
     run_program(&[ENSURE_DIRS]).await?;
     // Without systemd, Ganeti cannot start its daemons if some of them run already.

@@ -23,6 +23,11 @@ use crate::node::{Request, ganeti_host, state_dir};
 use crate::ssh::Nodes;
 use crate::{cluster, trial};
 
+/// What a node still needs if it has missed the hand-back. Ganeti sends it a new certificate.
+const MANUAL_CLEANUP: &str = "  systemctl disable --now gantry gantry-gateway
+  mv -T /var/lib/gantry /var/lib/gantry.old
+  mv /etc/cron.d/ganeti.disabled-by-gantry /etc/cron.d/ganeti";
+
 /// Everything that is needed to start Ganeti once the cluster has ended.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Release {
@@ -87,6 +92,12 @@ pub(crate) async fn run(
             .hint("if a node has failed, switch it off and name it with --lost-node")
     })?;
     journal::remove_stage()?;
+    for node in nodes.online().iter().filter(|node| !release.nodes.contains(&node.name)) {
+        ctx.warn(&format!(
+            "Warning: {} was left out. Before `gnt-node add --readd`, run there:\n{MANUAL_CLEANUP}",
+            node.name
+        ))?;
+    }
     ctx.set_document(json!({ "master": nodes.local.name }));
     ctx.print_line("Ganeti is in charge again. Run `gnt-cluster verify`.")
 }

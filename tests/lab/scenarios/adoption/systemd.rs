@@ -110,14 +110,22 @@ fn only_a_node_that_is_off_can_be_left_out() {
     let [lab1, lab2, lab3] = &mut cluster.nodes;
     interrupt(lab1, START, "Starting Gantry on lab3");
     let hand_back = format!("{HAND_BACK} --lost-node lab3.example");
-    for fault in ["rm .ssh/authorized_keys", "systemctl stop ssh"] {
+    for fault in ["mv .ssh keys", "systemctl stop ssh"] {
         lab3.run(fault);
         lab1.assert_fails(&hand_back, "lab3.example is still up");
     }
 
     lab3.power_off();
-    lab1.run(&hand_back);
+    let output = lab1.run(&format!("{hand_back} 2>&1"));
     lab1.run("gnt-node list --no-headers -o offline lab3.example").assert_is("Y");
+
+    lab3.power_on(&cluster.network);
+    lab3.run("mv -T keys .ssh");
+    lab3.run(&output.last_capture("run there:((\n  .*)+)"));
+    lab1.run("gnt-node add --readd --no-ssh-key-check lab3.example");
+    lab3.assert_fails("pgrep -x gantry", "");
+    lab3.run("test -e /etc/cron.d/ganeti");
+    assert_verifies(lab1, "gnt-cluster verify");
     assert_writes_under_ganeti(lab2, "web1");
 }
 
