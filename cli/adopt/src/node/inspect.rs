@@ -75,6 +75,11 @@ pub(super) async fn run(inspection: Inspection) -> Result<NodeSurvey, AdoptError
     }
     check_startable(&inspection.guests, &mut survey.report).await?;
     for (instance, volume) in &inspection.volumes {
+        if matches!(volume.location, DiskLocation::Ext { .. }) && volume.location.is_userspace() {
+            let text = "Gantry can start it only if its provider's URI is one of RBD; otherwise \
+                        give its disks access=kernelspace first";
+            survey.report.notice(format!("instance {instance}"), text);
+        }
         let checked = check_volume(volume, &mut survey).await;
         survey
             .report
