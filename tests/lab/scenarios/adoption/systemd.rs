@@ -38,6 +38,10 @@ fn adopt_hand_back_and_replace(version: GanetiVersion) {
     assert_writes_under_gantry(lab1);
     assert_verifies(lab1, "gantry cluster verify --live");
 
+    lab1.run("gantry local users-setup --yes-do-it; systemctl restart gantry");
+    lab1.run("systemctl enable --now gantry-gateway");
+    lab1.wait_for("ss -ltnp", ":5080 .*gantry");
+
     lab2.run(HAND_BACK).assert_lacks("Warning");
     assert!(has_master_ip(lab2) && !has_master_ip(lab1));
     lab2.run("systemctl restart ganeti");
