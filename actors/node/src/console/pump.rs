@@ -35,7 +35,8 @@ const REOPEN_DELAY_FIRST: Duration = Duration::from_millis(50);
 const REOPEN_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Separates the output of two guests, so that an old panic is not mistaken for a new one.
-const SEPARATOR: &[u8] = b"\r\n--- Gantry: the instance was started again ---\r\n";
+const SEPARATOR: &[u8] =
+    b"\r\n--- Gantry: the instance was started again, or has migrated back ---\r\n";
 
 struct Input {
     bytes: Vec<u8>,
