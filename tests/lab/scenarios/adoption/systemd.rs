@@ -218,3 +218,17 @@ fn another_user_cannot_hold_up_an_adoption() {
     lab.run(START);
     lab.assert_fails(&format!("{as_nobody} flock /run/gantry-adopt.lock true"), "denied");
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_purge_keeps_the_state_only_for_gantrys_own_guests() {
+    let cluster = cluster(GanetiVersion::V3_1, "");
+    let [lab1, lab2] = &cluster.nodes;
+    lab1.run(START);
+    lab2.run("dpkg --purge gantry").assert_matches("guests keep running");
+    lab2.run("dpkg --install /srv/shared/gantry_*.deb; systemctl enable --now gantry");
+
+    lab1.run(HAND_BACK);
+    lab2.run("dpkg --purge gantry; test ! -e /var/lib/gantry").assert_lacks("guests");
+    assert_writes_under_ganeti(lab2, "web1");
+}
