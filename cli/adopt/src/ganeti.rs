@@ -15,6 +15,7 @@ use gantry_model::ids::JobId;
 use gantry_model::names::NodeName;
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::config::format::Config;
 use crate::error::{AdoptError, failed_to};
@@ -44,6 +45,10 @@ const GUEST_DIRS: [&str; 5] =
 
 /// Each of Ganeti's eight daemons may take 30 seconds to stop. More only delays the error.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How long the node daemon's last requests may take. The cluster has no manager meanwhile.
+const REQUEST_END_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs a program of the machine with the caller's `PATH`.
 pub(crate) async fn run_program(arguments: &[&str]) -> Result<String, AdoptError> {
@@ -123,17 +128,36 @@ pub(crate) async fn silence() -> Result<(), AdoptError> {
     move_if_present(CERTIFICATE, HIDDEN_CERTIFICATE)?;
     // A service manager would miss the daemons that the watcher has started.
     run_program(&[DAEMON_UTIL, "stop-all"]).await?;
-    // One that was started by hand has no pid file, and a watcher may just have started another.
-    let master_uid =
-        std::fs::metadata(DATA_DIR).map_err(failed_to(format!("inspect {DATA_DIR}")))?.uid();
-    let users = format!("0,{master_uid}");
-    let find = ["pgrep", "-x", "ganeti-(noded|luxid|wconfd)", "-r", "R,S,D,T", "-U", &users];
-    if run_program(&find).await.is_ok() {
-        return Err(AdoptError(
-            "a daemon of Ganeti still runs; see `pgrep -a ganeti-`, and end it".to_owned(),
-        ));
+    // The node daemon forks for each request, and those processes outlive it. One that was started
+    // by hand has no pid file.
+    let deadline = Instant::now() + REQUEST_END_TIMEOUT;
+    while let Some(pid) = find_daemon().map_err(failed_to("look for Ganeti's daemons"))? {
+        if Instant::now() > deadline {
+            return Err(AdoptError(format!("a daemon of Ganeti still runs; end process {pid}")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     protect_run_dir()
+}
+
+/// Finds a process that could start a guest or a job. Any user can give a process such a name.
+fn find_daemon() -> io::Result<Option<u32>> {
+    let users = [0, std::fs::metadata(DATA_DIR)?.uid()];
+    for entry in std::fs::read_dir("/proc")? {
+        let Ok(pid) = entry?.file_name().to_string_lossy().parse() else { continue };
+        // The process may have just ended.
+        let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status")) else { continue };
+        let field =
+            |key| status.lines().find_map(|line| line.strip_prefix(key)?.split_whitespace().next());
+        let is_daemon =
+            matches!(field("Name:"), Some("ganeti-noded" | "ganeti-luxid" | "ganeti-wconfd"));
+        let user = field("Uid:").and_then(|uid| uid.parse().ok());
+        if is_daemon && field("State:") != Some("Z") && user.is_some_and(|uid| users.contains(&uid))
+        {
+            return Ok(Some(pid));
+        }
+    }
+    Ok(None)
 }
 
 /// Lets only root change the directory, so that [`check_guest_dirs`] stays true.
