@@ -106,7 +106,6 @@ impl NodeAgent {
         config: NodeConfig,
         journal: Journal,
     ) -> Result<Self, StartError> {
-        crate::calls::recover_handovers(&config.hypervisors).await;
         let refs = Arc::new(ActorRefs::default());
         let hypervisor_actors = HypervisorActors::spawn(system, &config.hypervisors, &refs);
         let hypervisor_actors = hypervisor_actors.map_err(StartError::Spawn)?;

@@ -32,10 +32,4 @@ pub trait Handover: Send + Sync {
         disks: &'a [Device],
         owner: GuestOwner,
     ) -> BoxFuture<'a, Result<HandedOver, HvError>>;
-
-    /// Completes or undoes the handovers that a crash has interrupted, and logs any failure. Call
-    /// it before the node reports: a guest that is paused in both processes counts as down.
-    fn recover_all(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {})
-    }
 }

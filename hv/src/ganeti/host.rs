@@ -1,6 +1,5 @@
 //! Ganeti's files on a node, and our records of its guests. All of them are small and local.
 
-use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -170,26 +169,17 @@ impl GanetiHost {
         durable::remove(&path).map_err(io_error("remove", &path))
     }
 
-    /// The instances that have a record, whether it is staged or published.
-    pub(crate) fn list_instances(&self) -> Result<BTreeSet<InstanceUuid>, HvError> {
+    pub(super) fn list_records(&self) -> Result<Vec<GanetiGuest>, HvError> {
         let entries = match std::fs::read_dir(&self.records_dir) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(io_error("list", &self.records_dir))?,
         };
-        let mut instances = BTreeSet::new();
-        for entry in entries {
-            let path = entry.map_err(io_error("list", &self.records_dir))?.path();
-            if let Some(instance) = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok()) {
-                instances.insert(instance);
-            }
-        }
-        Ok(instances)
-    }
-
-    pub(super) fn list_records(&self) -> Result<Vec<GanetiGuest>, HvError> {
         let mut guests = Vec::new();
-        for instance in self.list_instances()? {
-            guests.extend(self.read_record(instance)?);
+        for entry in entries {
+            let name = entry.map_err(io_error("list", &self.records_dir))?.file_name();
+            if let Some(instance) = name.to_str().and_then(|name| name.parse().ok()) {
+                guests.extend(self.read_record(instance)?);
+            }
         }
         Ok(guests)
     }

@@ -3,18 +3,16 @@
 //! The target starts paused, and locks the disks only when it resumes. The switchover is committed
 //! by one atomic rename: of the permit if ours is the target, and otherwise of the record.
 //! [`KvmHypervisor::settle`] then resumes the process that owns the guest and kills the other. It
-//! runs after a success, after a failure and after a restart of the daemon.
+//! runs after a success, after a failure, and before each further attempt.
 
 mod qemu;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::{GuestSpec, NicMode, Volume};
-use gantry_model::ids::InstanceUuid;
 use gantry_model::params::{HvParams, KvmFlag};
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
@@ -92,48 +90,9 @@ impl Handover for KvmHypervisor {
             }
         })
     }
-
-    fn recover_all(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            let instances = self.config.ganeti.list_instances().unwrap_or_else(|error| {
-                tracing::warn!(%error, "could not look for interrupted handovers");
-                BTreeSet::new()
-            });
-            for instance in instances {
-                if let Err(error) = self.recover_handover(instance).await {
-                    tracing::warn!(%instance, %error, "could not recover an interrupted handover");
-                }
-            }
-        })
-    }
 }
 
 impl KvmHypervisor {
-    async fn recover_handover(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        if self.query(instance).await?.is_none() {
-            return Ok(());
-        }
-        let record = self.with_guest(instance, async |own| Ok(own.record())).await?;
-        if self.has_ganeti_qemu(&record.spec)? {
-            self.settle(&record.spec).await?;
-        }
-        Ok(())
-    }
-
-    /// A guest must not migrate during a handover, whose recovery would resume it on this node.
-    pub(super) fn check_no_handover(&self, spec: &GuestSpec) -> Result<(), HvError> {
-        if !self.has_ganeti_qemu(spec)? {
-            return Ok(());
-        }
-        let reason = "a handover has left a QEMU of Ganeti; restart the node's daemon".to_owned();
-        Err(HvError::NotSent { instance: spec.instance, reason })
-    }
-
-    fn has_ganeti_qemu(&self, spec: &GuestSpec) -> Result<bool, HvError> {
-        let ganeti = &self.config.ganeti;
-        Ok(ganeti.is_adopted() && ganeti.find_qemu(&spec.into())?.is_some())
-    }
-
     async fn take_from_ganeti(&self, configured: &Configured<'_>) -> Result<Duration, NotMoved> {
         let GuestSpec { instance, epoch, .. } = *configured.spec;
         let ganeti = &self.config.ganeti;
@@ -195,7 +154,6 @@ impl KvmHypervisor {
             paths.push(path);
         }
 
-        ganeti.stage_record(&GanetiGuest::from(&spec))?;
         self.release_vnc_port(&source, &spec).await?;
         let socket = self.run_dir(instance).incoming_socket();
         // Without systemd, the guest's cgroup would be killed together with our QEMU.
@@ -207,7 +165,6 @@ impl KvmHypervisor {
         };
         let accept = Call::Accept { guest: IncomingGuest::new(&spec, &paths), socket: &socket };
         ganeti.call_with::<()>(command, &accept).await?;
-        // The first record lets a recovery find the guest. This one adds the new process.
         ganeti.stage_record(&GanetiGuest::from(&spec))?;
         let target = self.connect_to_ganeti(&spec).await?;
         let paused_at = source.send(&target, &socket, &spec).await?;

@@ -103,7 +103,6 @@ impl KvmHypervisor {
         let Some(attached) = self.refresh_slot(&self.run_dir(instance), &mut slot).await? else {
             return Ok(None);
         };
-        self.check_no_handover(&attached.record().spec)?;
         let get_machine_type = QomGet { path: "/machine", property: "type" };
         let machine = attached.execute(get_machine_type).await?;
         let machine = machine.strip_suffix("-machine");

@@ -237,22 +237,6 @@ async fn a_guest_of_ganeti_is_listed_and_not_started_again() {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_new_daemon_leaves_one_running_process() {
-    let cases = [
-        (Progress::Accepted, GuestOwner::Ganeti),
-        (Progress::Sent, GuestOwner::Ganeti),
-        (Progress::Resumed, GuestOwner::Gantry),
-    ];
-    for (progress, owner) in cases {
-        let mut node = Node::new("").await;
-        node.crash_when(progress).await;
-        node.kvm.recover_all().await;
-        node.assert_runs_only_with(owner).await;
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs QEMU"]
 async fn a_guest_is_found_and_killed_without_ganetis_files() {
     let node = Node::new("").await;
     std::fs::remove_dir_all(&node.host.run_dir).unwrap();

@@ -1,7 +1,7 @@
 //! Node calls that start, stop and reboot guests.
 
 mod await_boot;
-pub(super) mod change_owner;
+mod change_owner;
 pub(crate) mod helper_guest;
 pub(crate) mod hotplug;
 pub(crate) mod live_copy;

@@ -37,7 +37,6 @@ use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery};
 pub(crate) use images::download::download_files;
 pub(crate) use images::{ImageCopy, serve as serve_image};
-pub(crate) use instance::change_owner::recover_handovers;
 pub(crate) use instance::live_copy::receive_disk;
 pub(crate) use instance::live_verify::{ChecksumRequest, send_checksums};
 pub(crate) use instance::local_override::{

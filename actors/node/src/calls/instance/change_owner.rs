@@ -1,10 +1,8 @@
 //! The node call that takes a running guest over from Ganeti, or gives it back.
 
-use std::time::Duration;
-
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{HandedOver, HypervisorRegistry};
+use gantry_hv::HandedOver;
 use gantry_model::config::adoption::GuestOwner;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, InstanceChangeOwner, Recovery};
@@ -13,18 +11,6 @@ use super::{attach, hypervisor, refuse_second_guest};
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-
-/// A recovery takes milliseconds, unless a QEMU hangs. The node is down for as long.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Resumes the guests that the previous daemon has left paused. Their jobs may have failed since.
-pub(crate) async fn recover_handovers(hypervisors: &HypervisorRegistry) {
-    for handover in hypervisors.iter().filter_map(|each| each.capabilities().handover) {
-        if tokio::time::timeout(RECOVERY_TIMEOUT, handover.recover_all()).await.is_err() {
-            tracing::warn!("the recovery of an interrupted handover has timed out");
-        }
-    }
-}
 
 impl CallHandler for InstanceChangeOwner {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
