@@ -1,12 +1,14 @@
 //! The rules for all opcodes while a Ganeti cluster is being adopted.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
 use gantry_model::config::adoption::{AdoptionChange, AdoptionPhase, GuestOwner};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::jobs::steps::{PlanRecord, Step, StepAction};
 use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::report::{GuestReport, GuestState};
 
 use crate::{planned_steps, wrong_state};
 
@@ -77,6 +79,19 @@ pub(crate) fn require_trial(state: &ClusterState) -> Result<(), Fault> {
         Some(AdoptionPhase::Importing) => Err(ClusterState::importing_fault()),
         Some(AdoptionPhase::HandedBack) | None => Err(wrong_state("no adoption is under way")),
     }
+}
+
+/// Whether the guest was sent to a QEMU of Ganeti on its own node. A migration to another node
+/// would have left a record or a newer epoch.
+pub(crate) fn is_in_hand_back(
+    state: &ClusterState,
+    instance: &Instance,
+    report: &GuestReport,
+) -> bool {
+    state.adoption.is_some()
+        && report.state == GuestState::Moved
+        && report.epoch == instance.run_epoch
+        && instance.open_migration.is_none()
 }
 
 pub(crate) fn owner_step(instance: InstanceUuid, owner: GuestOwner) -> Step {

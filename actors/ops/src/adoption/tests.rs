@@ -62,6 +62,16 @@ fn the_guest_of_an_interrupted_hand_back_is_not_cleaned_up() {
 }
 
 #[test]
+fn a_start_does_not_reboot_the_guest_of_an_interrupted_hand_back() {
+    let mut fixture = on_trial(Gantry);
+    let uuid = fixture.instance().uuid;
+    let epoch = fixture.instance().run_epoch;
+    fixture.nodes.guests.get_mut(&uuid).unwrap().state = GuestState::Moved;
+    fixture.run(op("INSTANCE_STARTUP", json!({ "instance_name": "web1" })));
+    assert_eq!(fixture.nodes.guests[&uuid].epoch, epoch);
+}
+
+#[test]
 fn what_ganeti_cannot_express_waits_for_the_commit() {
     let ops = [
         modify(json!({ "settings": { "protected": "yes" } })),

@@ -3,6 +3,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -11,7 +12,7 @@ use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
-use gantry_model::rpc::calls::InstanceResume;
+use gantry_model::rpc::calls::{InstanceChangeOwner, InstanceResume};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::steps::growth::PendingGrowths;
 use crate::steps::mirror::Replicas;
 use crate::steps::{cdrom, fence, guest};
-use crate::{Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, adoption, first_stage, last_stage};
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -35,6 +36,8 @@ pub struct Plan {
     paused: bool,
     /// Whether a live move has brought the guest here, and has failed to resume it.
     is_arriving: bool,
+    /// Whether a hand-back to Ganeti has sent the guest, and has failed before its switchover.
+    is_in_hand_back: bool,
     /// Whether the previous guest has exited on its own and has not been cleaned up.
     has_exited: bool,
     /// Whether the admin state was already `up`.
@@ -66,6 +69,7 @@ impl Plan {
             is_running: false,
             paused: false,
             is_arriving: false,
+            is_in_hand_back: false,
             has_exited: false,
             is_up: instance.admin_state == AdminState::Up,
             offline: false,
@@ -82,6 +86,11 @@ impl Plan {
     /// Returns the step that lets an existing guest execute, if it does not.
     fn resume_step(&self) -> Option<Step> {
         let Self { spec, node, .. } = self;
+        if self.is_in_hand_back {
+            let keep = InstanceChangeOwner { spec: spec.clone(), owner: GuestOwner::Gantry };
+            let name = format!("undo the hand-back of instance {}", spec.name);
+            return Some(Step::new(name, StepAction::call(node.uuid, keep)));
+        }
         if !self.is_arriving {
             return self.paused.then(|| guest::resume_step(spec, node));
         }
@@ -153,9 +162,11 @@ impl LogicalUnit for InstanceStartup {
         let node = guest::primary(state, instance)?;
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let report = guest::reported_guest(facts, instance, node)?;
-        let has_exited = report.is_some_and(|report| report.state.has_ended());
+        let is_in_hand_back =
+            report.is_some_and(|report| adoption::is_in_hand_back(state, instance, report));
+        let has_exited = !is_in_hand_back && report.is_some_and(|report| report.state.has_ended());
         let is_running = match report {
-            Some(report) if report.state.has_ended() => false,
+            Some(_) if has_exited => false,
             Some(report) if report.epoch == instance.run_epoch => true,
             Some(report) => return Err(guest::epoch_mismatch(report, instance, node)),
             None => false,
@@ -182,6 +193,7 @@ impl LogicalUnit for InstanceStartup {
                 .filter(|_| will_be_up),
             paused: is_running && report.is_some_and(|report| report.state.is_resumable()),
             is_arriving: report.is_some_and(|report| report.state == GuestState::Arriving),
+            is_in_hand_back,
             is_running,
             has_exited,
             secondary: guest::online_secondary(state, instance)
