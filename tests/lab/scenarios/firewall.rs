@@ -119,7 +119,8 @@ fn rules_change_live_and_come_back_after_a_flush_and_a_restart() {
     check();
     lab.run(verify).assert_lacks(finding);
 
-    lab.run("pkill -KILL -fx 'gantry daemon'; nft flush ruleset");
+    lab.kill_daemon();
+    lab.run("nft flush ruleset");
     lab.wait_for("pgrep -cfx 'gantry daemon' || true", "^0$");
     lab.start_daemon();
     lab.wait_for("nft list tables", "bridge gantry_");
