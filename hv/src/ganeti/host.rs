@@ -94,7 +94,11 @@ impl GanetiHost {
     pub fn find_qemu(&self, guest: &GanetiGuest) -> Result<Option<ProcessIdentity>, HvError> {
         let to_error =
             |source| HvError::Process { attempt: "look for", instance: guest.instance, source };
-        if let Some(recorded) = self.read_record(guest.instance)?.and_then(|record| record.qemu)
+        let recorded = match &guest.qemu {
+            Some(qemu) => Some(qemu.clone()),
+            None => self.read_record(guest.instance)?.and_then(|record| record.qemu),
+        };
+        if let Some(recorded) = recorded
             && recorded.is_alive().map_err(to_error)?
         {
             return Ok(Some(recorded));
@@ -156,17 +160,22 @@ impl GanetiHost {
         &self,
         instance: InstanceUuid,
     ) -> Result<Option<GanetiGuest>, HvError> {
-        let path = self.record_path(instance);
-        let read = || match durable::read(&path)? {
-            Some(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
-            None => Ok(None),
-        };
-        read().map_err(io_error("read", &path))
+        read_record_file(&self.record_path(instance))
+    }
+
+    /// Returns the record of a hand-back that has begun, and has not reached its switchover.
+    pub(crate) fn read_staged_record(
+        &self,
+        instance: InstanceUuid,
+    ) -> Result<Option<GanetiGuest>, HvError> {
+        read_record_file(&self.staged_path(instance))
     }
 
     pub(crate) fn remove_record(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        let path = self.record_path(instance);
-        durable::remove(&path).map_err(io_error("remove", &path))
+        for path in [self.staged_path(instance), self.record_path(instance)] {
+            durable::remove(&path).map_err(io_error("remove", &path))?;
+        }
+        Ok(())
     }
 
     pub(super) fn list_records(&self) -> Result<Vec<GanetiGuest>, HvError> {
@@ -183,4 +192,12 @@ impl GanetiHost {
         }
         Ok(guests)
     }
+}
+
+fn read_record_file(path: &Path) -> Result<Option<GanetiGuest>, HvError> {
+    let read = || match durable::read(path)? {
+        Some(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+        None => Ok(None),
+    };
+    read().map_err(io_error("read", path))
 }

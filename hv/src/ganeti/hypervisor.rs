@@ -87,6 +87,20 @@ impl WithGanetiGuests {
         Ok(self.report(self.read_record(instance)?.as_slice()).await?.pop())
     }
 
+    async fn is_alive(&self, guest: &GanetiGuest) -> Result<bool, HvError> {
+        Ok(!self.report(std::slice::from_ref(guest)).await?.is_empty())
+    }
+
+    /// Kills the QEMU that a failed hand-back has left. It has never executed the guest.
+    async fn remove_staged(&self, instance: InstanceUuid) -> Result<(), HvError> {
+        let staged = self.host.read_staged_record(instance)?;
+        let Some(guest) = staged.filter(|guest| guest.hypervisor == self.kind()) else {
+            return Ok(());
+        };
+        self.stop_ganeti(&guest, Duration::ZERO.into()).await?;
+        self.host.forget(&guest).await
+    }
+
     async fn query_both(&self, instance: InstanceUuid) -> Result<Option<GuestReport>, HvError> {
         match self.own.query(instance).await? {
             Some(own) if !is_idle(&own) => Ok(Some(own)),
@@ -115,12 +129,13 @@ impl WithGanetiGuests {
         disks: &[Device],
     ) -> Result<Started, HvError> {
         if let Some(guest) = self.read_record(spec.instance)? {
-            if self.query_ganeti(spec.instance).await?.is_some() {
+            if self.is_alive(&guest).await? {
                 let reason = format!("instance {} still runs as Ganeti has started it", spec.name);
                 return Err(HvError::Unexpected { reason });
             }
             self.host.forget(&guest).await?;
         }
+        self.remove_staged(spec.instance).await?;
         self.own.start(spec, disks).await
     }
 
@@ -130,6 +145,7 @@ impl WithGanetiGuests {
         timeout: ShutdownDeadline,
     ) -> Result<StoppedBy, HvError> {
         let Some(guest) = self.read_record(instance)? else {
+            self.remove_staged(instance).await?;
             return self.own.stop(instance, timeout).await;
         };
         // An interrupted handover leaves two processes, of which one executes.
@@ -163,7 +179,7 @@ impl WithGanetiGuests {
         let mut asked = false;
         let mut n_kills = 0;
         let mut last_attempt = Ok(());
-        while self.query_ganeti(guest.instance).await?.is_some() {
+        while self.is_alive(guest).await? {
             let state = timeout.state();
             if state == DeadlineState::Canceled {
                 return Err(HvError::StopCanceled { asked });
@@ -177,7 +193,7 @@ impl WithGanetiGuests {
             asked |= !force;
             // Some hypervisors report an error while the guest is shutting down.
             last_attempt = self.request_stop(guest, force).await;
-            if self.query_ganeti(guest.instance).await?.is_some() {
+            if self.is_alive(guest).await? {
                 tokio::time::sleep(STOP_INTERVAL).await;
             }
         }
@@ -270,9 +286,13 @@ impl Hypervisor for WithGanetiGuests {
     }
 
     fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
+        let is_forgotten = |instance| {
+            matches!(self.read_record(instance), Ok(None))
+                && matches!(self.host.read_staged_record(instance), Ok(None))
+        };
         match intent {
             // Removing the record is the last part of a stop.
-            GuestIntent::Stop(stop) if !matches!(self.read_record(stop.instance), Ok(None)) => {
+            GuestIntent::Stop(stop) if !is_forgotten(stop.instance) => {
                 Box::pin(async { Recovery::NotStarted })
             }
             _ => self.own.recover(intent),

@@ -164,8 +164,11 @@ impl KvmHypervisor {
             _ => python_command(),
         };
         let accept = Call::Accept { guest: IncomingGuest::new(&spec, &paths), socket: &socket };
+        // The first record leads to the new QEMU after a crash. The second adds its process id.
+        let guest = GanetiGuest::from(&spec);
+        ganeti.stage_record(&guest)?;
         ganeti.call_with::<()>(command, &accept).await?;
-        ganeti.stage_record(&GanetiGuest::from(&spec))?;
+        ganeti.stage_record(&guest)?;
         let target = self.connect_to_ganeti(&spec).await?;
         let paused_at = source.send(&target, &socket, &spec).await?;
         ganeti.publish_record(instance)?;
@@ -241,7 +244,8 @@ impl KvmHypervisor {
         }
         self.remove_ganeti_qemu(spec).await?;
         self.reopen_vnc_port(&qemu, &record.spec).await;
-        if has_other || has_record {
+        let is_staged = self.config.ganeti.read_staged_record(spec.instance)?.is_some();
+        if has_other || has_record || is_staged {
             self.config.ganeti.forget(&guest).await?;
         }
         Ok(())

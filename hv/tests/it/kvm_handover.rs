@@ -246,3 +246,28 @@ async fn a_guest_is_found_and_killed_without_ganetis_files() {
     both.kill(node.spec.instance).await.unwrap();
     assert!(!node.source.is_alive().unwrap());
 }
+
+/// Returns a node whose QEMU of Ganeti counts as the target of a hand-back that has failed.
+async fn with_staged_record() -> (Node, Box<dyn Hypervisor>) {
+    let node = Node::new("").await;
+    let record = node.fixture.base().join(format!("run/ganeti/{}", node.spec.instance));
+    std::fs::rename(&record, record.with_extension("staged")).expect("renames");
+    let both = WithGanetiGuests::new(node.kvm.clone(), node.host.clone());
+    (node, Box::new(both))
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn a_stop_removes_the_target_of_a_failed_hand_back() {
+    let (node, both) = with_staged_record().await;
+    both.kill(node.spec.instance).await.unwrap();
+    assert!(!node.source.is_alive().unwrap());
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn a_start_removes_the_target_of_a_failed_hand_back() {
+    let (node, both) = with_staged_record().await;
+    both.start(&node.spec, &node.disks).await.unwrap();
+    assert!(!node.source.is_alive().unwrap());
+}

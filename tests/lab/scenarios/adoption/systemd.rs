@@ -80,10 +80,10 @@ fn a_guest_that_cannot_move_keeps_running_and_has_its_console() {
     assert_writes_under_ganeti(lab2, "web1");
 }
 
+/// Returns a cluster in which `web1` is paused in two QEMUs, and its node is offline.
+///
 /// The guest is large, so that the daemon can be frozen while QEMU is sending it.
-#[test]
-#[ignore = "needs the lab"]
-fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
+fn cluster_with_failed_hand_back() -> GanetiCluster<3> {
     let trace = "-H 'kvm:kvm_extra=-trace migrate_set_state -D /run/qemu%d.log' -B memory=2G";
     let cluster = cluster(GanetiVersion::V3_0, trace);
     let [lab1, lab2, _] = &cluster.nodes;
@@ -98,8 +98,27 @@ fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
     lab2.run("systemctl stop --no-block gantry; systemctl kill --signal KILL gantry");
     lab1.run("gantry node modify -f --offline yes lab2");
     lab1.wait_for("cat /tmp/output", "did not get");
-
     lab2.run("systemctl start gantry");
+    cluster
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_removal_after_a_failed_hand_back_leaves_no_qemu() {
+    let cluster = cluster_with_failed_hand_back();
+    let [lab1, lab2, _] = &cluster.nodes;
+    lab1.run("gantry cluster watcher pause 1h");
+    lab1.wait_for("gantry node modify -f --offline no lab2", "");
+    lab2.run("pgrep -c qemu-system").assert_is("2");
+    lab1.run("gantry instance remove -f web1");
+    lab2.assert_fails("pgrep -a qemu-system", "");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
+    let cluster = cluster_with_failed_hand_back();
+    let [lab1, lab2, _] = &cluster.nodes;
     lab1.wait_for("gantry node modify -f --offline no lab2", "");
     assert_writes_under_gantry(lab1);
     lab2.run("pgrep -c qemu-system").assert_is("1");
