@@ -1,13 +1,14 @@
 //! The rules for all opcodes while a Ganeti cluster is being adopted.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::Instance;
 use gantry_model::config::adoption::{AdoptionChange, AdoptionPhase, GuestOwner};
+use gantry_model::config::{GuestSpec, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::ids::InstanceUuid;
+use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::steps::{PlanRecord, Step, StepAction};
 use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::calls::InstanceChangeOwner;
 use gantry_model::rpc::report::{GuestReport, GuestState};
 
 use crate::{planned_steps, wrong_state};
@@ -92,6 +93,12 @@ pub(crate) fn is_in_hand_back(
         && report.state == GuestState::Moved
         && report.epoch == instance.run_epoch
         && instance.open_migration.is_none()
+}
+
+/// Lets a guest for which [`is_in_hand_back`] holds continue in our QEMU.
+pub(crate) fn undo_hand_back_step(spec: GuestSpec, node: NodeUuid) -> Step {
+    let name = format!("undo the hand-back of instance {}", spec.name);
+    Step::new(name, StepAction::call(node, InstanceChangeOwner { spec, owner: GuestOwner::Gantry }))
 }
 
 pub(crate) fn owner_step(instance: InstanceUuid, owner: GuestOwner) -> Step {

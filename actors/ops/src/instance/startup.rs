@@ -3,7 +3,6 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -12,7 +11,7 @@ use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
-use gantry_model::rpc::calls::{InstanceChangeOwner, InstanceResume};
+use gantry_model::rpc::calls::InstanceResume;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
@@ -32,12 +31,8 @@ pub struct Plan {
     serial: Serial,
     /// Whether the guest is already running, so that at most the admin state has to be set.
     is_running: bool,
-    /// Whether the guest is paused, either since its start or later, or has suspended itself.
-    paused: bool,
-    /// Whether a live move has brought the guest here, and has failed to resume it.
-    is_arriving: bool,
-    /// Whether a hand-back to Ganeti has sent the guest, and has failed before its switchover.
-    is_in_hand_back: bool,
+    /// The step that lets the running guest execute, if it does not.
+    resume: Option<Step>,
     /// Whether the previous guest has exited on its own and has not been cleaned up.
     has_exited: bool,
     /// Whether the admin state was already `up`.
@@ -67,9 +62,7 @@ impl Plan {
             node: node.clone(),
             serial: instance.serial,
             is_running: false,
-            paused: false,
-            is_arriving: false,
-            is_in_hand_back: false,
+            resume: None,
             has_exited: false,
             is_up: instance.admin_state == AdminState::Up,
             offline: false,
@@ -82,27 +75,26 @@ impl Plan {
             growths: PendingGrowths::default(),
         }
     }
+}
 
-    /// Returns the step that lets an existing guest execute, if it does not.
-    fn resume_step(&self) -> Option<Step> {
-        let Self { spec, node, .. } = self;
-        if self.is_in_hand_back {
-            let keep = InstanceChangeOwner { spec: spec.clone(), owner: GuestOwner::Gantry };
-            let name = format!("undo the hand-back of instance {}", spec.name);
-            return Some(Step::new(name, StepAction::call(node.uuid, keep)));
+/// Returns the step that lets an existing guest execute, if it does not.
+fn resume_step(spec: &GuestSpec, node: &Node, state: GuestState) -> Option<Step> {
+    match state {
+        // Any other guest that has moved counts as ended.
+        GuestState::Moved => Some(adoption::undo_hand_back_step(spec.clone(), node.uuid)),
+        // A live move has brought the guest here, and has failed to resume it.
+        GuestState::Arriving => {
+            let resume = InstanceResume {
+                instance: spec.instance,
+                hypervisor: spec.hvparams.kind(),
+                epoch: spec.epoch,
+                rest_from: None,
+                paused: false,
+            };
+            let name = format!("resume instance {}", spec.name);
+            Some(Step::new(name, StepAction::call(node.uuid, resume)))
         }
-        if !self.is_arriving {
-            return self.paused.then(|| guest::resume_step(spec, node));
-        }
-        let resume = InstanceResume {
-            instance: spec.instance,
-            hypervisor: spec.hvparams.kind(),
-            epoch: spec.epoch,
-            rest_from: None,
-            paused: false,
-        };
-        let name = format!("resume instance {}", spec.name);
-        Some(Step::new(name, StepAction::call(node.uuid, resume)))
+        _ => state.is_resumable().then(|| guest::resume_step(spec, node)),
     }
 }
 
@@ -191,9 +183,9 @@ impl LogicalUnit for InstanceStartup {
                 && guest::is_memory_reservable(state, facts, instance, &spec),
             memory_limit: guest::limit_for_parallel_start(state, facts, instance, &spec)
                 .filter(|_| will_be_up),
-            paused: is_running && report.is_some_and(|report| report.state.is_resumable()),
-            is_arriving: report.is_some_and(|report| report.state == GuestState::Arriving),
-            is_in_hand_back,
+            resume: report
+                .filter(|_| is_running && !self.startup_paused)
+                .and_then(|report| resume_step(&spec, node, report.state)),
             is_running,
             has_exited,
             secondary: guest::online_secondary(state, instance)
@@ -237,8 +229,7 @@ impl LogicalUnit for InstanceStartup {
         if plan.is_running {
             let up = InstanceChange::AdminState(AdminState::Up);
             let mark = (remember && !plan.is_up).then(|| change(up, "mark instance as up"));
-            let resume = plan.resume_step().filter(|_| !self.startup_paused);
-            return mark.into_iter().chain(resume).collect();
+            return mark.into_iter().chain(plan.resume.clone()).collect();
         }
         let start = InstanceChange::Start { epoch: plan.spec.epoch, remember };
         let mut steps = plan.leftovers.clone();
