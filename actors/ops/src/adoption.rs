@@ -9,8 +9,10 @@ use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::steps::{PlanRecord, Step, StepAction};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::InstanceChangeOwner;
-use gantry_model::rpc::report::{GuestReport, GuestState};
+use gantry_model::rpc::facts::Facts;
+use gantry_model::rpc::report::GuestState;
 
+use crate::steps::guest;
 use crate::{planned_steps, wrong_state};
 
 /// Refuses an opcode that has to wait for the adoption, or for a restart of its instance.
@@ -59,6 +61,31 @@ fn check_guests_are_ours(op: &OpCode, state: &ClusterState) -> Result<(), Fault>
     Ok(())
 }
 
+/// Refuses an opcode that would mistake the guest of a failed hand-back for one that has ended.
+pub(crate) fn check_facts(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
+    let is_allowed = matches!(
+        op,
+        OpCode::InstanceHandOver(_)
+            | OpCode::InstanceStartup(_)
+            | OpCode::InstanceShutdown(_)
+            | OpCode::InstanceRemove(_)
+            | OpCode::InstanceQueryData(_)
+    );
+    if is_allowed || state.adoption.is_none() {
+        return Ok(());
+    }
+    for name in op.clone().referenced_names().instances {
+        let instance = state.instance_by_name(name);
+        if instance.is_some_and(|instance| is_in_hand_back(state, facts, instance)) {
+            return Err(wrong_state(format!(
+                "instance {name} is paused because its hand-back has failed; first resume it \
+                 with `gantry instance startup {name}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Refuses a plan after which Ganeti could not take the cluster back. The state machine would
 /// refuse its change too, but only after the steps before it.
 pub(crate) fn check_plan(
@@ -84,11 +111,11 @@ pub(crate) fn require_trial(state: &ClusterState) -> Result<(), Fault> {
 
 /// Whether the guest was sent to a QEMU of Ganeti on its own node. A migration to another node
 /// would have left a record or a newer epoch.
-pub(crate) fn is_in_hand_back(
-    state: &ClusterState,
-    instance: &Instance,
-    report: &GuestReport,
-) -> bool {
+pub(crate) fn is_in_hand_back(state: &ClusterState, facts: &Facts, instance: &Instance) -> bool {
+    let Some(Some(report)) = facts.answer(instance.primary, &guest::typed_guest_query(instance))
+    else {
+        return false;
+    };
     state.adoption.is_some()
         && report.state == GuestState::Moved
         && report.epoch == instance.run_epoch

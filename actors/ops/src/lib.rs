@@ -219,6 +219,7 @@ pub fn more_rounds(op: &OpCode) -> u32 {
 /// unit panics or its plan cannot be encoded.
 #[expect(clippy::let_unit_value, reason = "the plan of some units is empty")]
 pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRecord, Fault> {
+    adoption::check_facts(op, state, facts)?;
     let decide = || {
         on_opcode!(op, unit => {
             unit.check_arguments()?;

@@ -22,6 +22,13 @@ fn is_with_ganeti(fixture: &Fixture) -> bool {
     fixture.state.is_with_ganeti(fixture.instance().uuid)
 }
 
+fn with_failed_hand_back() -> Fixture {
+    let mut fixture = on_trial(Gantry);
+    let uuid = fixture.instance().uuid;
+    fixture.nodes.guests.get_mut(&uuid).expect("it runs").state = GuestState::Moved;
+    fixture
+}
+
 #[test]
 fn nothing_changes_before_all_nodes_have_joined() {
     assert!(importing().check_error(create()).1.contains("has not finished"));
@@ -54,21 +61,43 @@ fn an_instance_is_ours_once_its_guest_has_moved_or_stopped() {
 
 #[test]
 fn the_guest_of_an_interrupted_hand_back_is_not_cleaned_up() {
-    let mut fixture = on_trial(Gantry);
+    let mut fixture = with_failed_hand_back();
     let uuid = fixture.instance().uuid;
-    fixture.nodes.guests.get_mut(&uuid).unwrap().state = GuestState::Moved;
     fixture.run(hand_over(Ganeti));
     assert!(fixture.nodes.guests.contains_key(&uuid));
 }
 
 #[test]
 fn a_start_does_not_reboot_the_guest_of_an_interrupted_hand_back() {
-    let mut fixture = on_trial(Gantry);
+    let mut fixture = with_failed_hand_back();
     let uuid = fixture.instance().uuid;
     let epoch = fixture.instance().run_epoch;
-    fixture.nodes.guests.get_mut(&uuid).unwrap().state = GuestState::Moved;
     fixture.run(op("INSTANCE_STARTUP", json!({ "instance_name": "web1" })));
     assert_eq!(fixture.nodes.guests[&uuid].epoch, epoch);
+}
+
+#[test]
+fn the_guest_of_an_interrupted_hand_back_does_not_count_as_stopped() {
+    let ops: [OpCode; 5] = [
+        reboot(RebootType::Hard).into(),
+        failover().into(),
+        op("INSTANCE_GROW_DISK", json!({ "instance_name": "web1", "disk": 0, "amount": 64 })),
+        modify(json!({ "disks": [["add", -1, { "size": 1024 }]] })),
+        op("BACKUP_EXPORT", json!({ "instance_name": "web1", "target_node": "node1" })),
+    ];
+    for op in ops {
+        let (_, text) = with_failed_hand_back().check_error(op);
+        assert!(text.contains("its hand-back has failed"), "{text}");
+    }
+}
+
+#[test]
+fn a_shutdown_first_resumes_the_guest_of_an_interrupted_hand_back() {
+    for (timeout, resumes) in [(120, true), (0, false)] {
+        let op = op("INSTANCE_SHUTDOWN", json!({ "instance_name": "web1", "timeout": timeout }));
+        let steps = with_failed_hand_back().step_names(op);
+        assert_eq!(steps[0].contains("undo the hand-back"), resumes);
+    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::steps::guest;
 use crate::steps::guest::StrayGuest;
-use crate::{Hook, HookEnv, HookStates, LogicalUnit};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, adoption};
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -27,6 +27,8 @@ pub struct Plan {
     strays: Vec<StrayGuest>,
     /// Whether the guest may be one that Ganeti has started.
     is_with_ganeti: bool,
+    /// The step that resumes the guest of a failed hand-back, so that it can shut down cleanly.
+    resume: Option<Step>,
 }
 
 impl LogicalUnit for InstanceShutdown {
@@ -46,7 +48,11 @@ impl LogicalUnit for InstanceShutdown {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        Ok(guest::other_node_queries(state, instance).collect())
+        let mut queries: Vec<_> = guest::other_node_queries(state, instance).collect();
+        if state.adoption.is_some() && !guest::primary_even_if_offline(state, instance)?.offline {
+            queries.push((instance.primary, guest::guest_query(instance)));
+        }
+        Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -61,7 +67,13 @@ impl LogicalUnit for InstanceShutdown {
         }
         let strays = guest::find_stray_guests(state, facts, instance);
         let is_with_ganeti = state.is_with_ganeti(instance.uuid);
-        Ok(Plan { instance: instance.as_ref().clone(), offline, strays, is_with_ganeti })
+        let mut resume = None;
+        if self.timeout.0 > Millis(0) && adoption::is_in_hand_back(state, facts, instance) {
+            let spec = guest::spec(state, instance, instance.run_epoch)?;
+            let step = adoption::undo_hand_back_step(spec, instance.primary);
+            resume = Some(step.with_failure_hint("--timeout=0 kills the paused guest instead"));
+        }
+        Ok(Plan { instance: instance.as_ref().clone(), offline, strays, is_with_ganeti, resume })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -73,7 +85,7 @@ impl LogicalUnit for InstanceShutdown {
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let mut steps = Vec::new();
+        let mut steps = Vec::from_iter(plan.resume.clone());
         if !self.no_remember && plan.instance.admin_state == AdminState::Up {
             let message = plan.offline.then(|| NODE_OFFLINE.to_owned());
             steps.push(guest::mark_down_step(&plan.instance).with_optional_message(message));
@@ -87,7 +99,7 @@ impl LogicalUnit for InstanceShutdown {
         let stop = |stray| guest::stop_stray_step(&plan.instance, stray, self.timeout.0);
         steps.extend(plan.strays.iter().map(stop));
         if plan.is_with_ganeti && !plan.offline {
-            steps.push(crate::adoption::owner_step(plan.instance.uuid, GuestOwner::Gantry));
+            steps.push(adoption::owner_step(plan.instance.uuid, GuestOwner::Gantry));
         }
         steps
     }

@@ -154,9 +154,8 @@ impl LogicalUnit for InstanceStartup {
         let node = guest::primary(state, instance)?;
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let report = guest::reported_guest(facts, instance, node)?;
-        let is_in_hand_back =
-            report.is_some_and(|report| adoption::is_in_hand_back(state, instance, report));
-        let has_exited = !is_in_hand_back && report.is_some_and(|report| report.state.has_ended());
+        let has_exited = report.is_some_and(|report| report.state.has_ended())
+            && !adoption::is_in_hand_back(state, facts, instance);
         let is_running = match report {
             Some(_) if has_exited => false,
             Some(report) if report.epoch == instance.run_epoch => true,
