@@ -1,10 +1,11 @@
 //! Sends requests to the nodes, through the ssh setup that Ganeti has made.
 
 use std::io::ErrorKind;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use gantry_host::{Command, CommandError, CommandRunner, RealRunner};
 use gantry_model::names::NodeName;
 use serde::de::DeserializeOwned;
@@ -21,6 +22,9 @@ const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Allows for four lost packets. With less, a node on a congested network would count as lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The port of Ganeti's node daemon, which every node lets the others reach.
+const NODED_PORT: u16 = 1811;
 
 /// More would need as many ssh processes; fewer would keep a large cluster without a manager.
 const PARALLEL_MAX: usize = 32;
@@ -101,14 +105,11 @@ impl<'a> Nodes<'a> {
         if errors.is_empty() { Ok(answers) } else { Err(AdoptError(errors.join("; "))) }
     }
 
-    /// Whether the machine is up. One that refuses the connection to its ssh port is up too.
+    /// Whether the machine is up. Its firewall may drop ssh, so a second port is tried.
     pub(crate) async fn is_reachable(&self, node: &Node) -> bool {
-        let connecting = TcpStream::connect((node.primary_ip, self.ssh_port(node)));
-        match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(Ok(_)) => true,
-            Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
-            Err(_) => false,
-        }
+        let probes = [self.ssh_port(node), NODED_PORT]
+            .map(|port| answers_tcp(SocketAddr::new(node.primary_ip, port)));
+        FuturesUnordered::from_iter(probes).any(async |answers| answers).await
     }
 
     fn ssh_port(&self, node: &Node) -> u16 {
@@ -161,5 +162,14 @@ impl<'a> Nodes<'a> {
         // A login script may have printed something first.
         serde_json::from_str(output.text().lines().last().unwrap_or_default())
             .map_err(failed_to("read its answer"))?
+    }
+}
+
+/// A refused connection is an answer too.
+async fn answers_tcp(address: SocketAddr) -> bool {
+    match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
+        Err(_) => false,
     }
 }

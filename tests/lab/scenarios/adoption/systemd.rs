@@ -133,7 +133,7 @@ fn only_a_node_that_is_off_can_be_left_out() {
     let [lab1, lab2, lab3] = &mut cluster.nodes;
     interrupt(lab1, START, "Starting Gantry on lab3");
     let hand_back = format!("{HAND_BACK} --lost-node lab3.example");
-    for fault in ["mv .ssh keys", "systemctl stop ssh"] {
+    for fault in ["mv .ssh keys", "systemctl stop ssh", "ip rule add sport 22 blackhole"] {
         lab3.run(fault);
         lab1.assert_fails(&hand_back, "lab3.example is still up");
     }
