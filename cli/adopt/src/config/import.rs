@@ -16,7 +16,9 @@ use gantry_framework::machine::DEFAULT_PORT;
 use gantry_model::config::adoption::{AdoptionChange, GanetiParameters};
 use gantry_model::config::job_filters::{JobFilter, JobFilterError};
 use gantry_model::config::machine::Devices;
-use gantry_model::config::{AddressSet, GroupSettings, Network, NetworkOptions, Node, NodeGroup};
+use gantry_model::config::{
+    AddressSet, GroupSettings, Network, NetworkError, NetworkOptions, Node, NodeGroup,
+};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{InstanceUuid, JobId, Serial};
 use gantry_model::jobs::steps::StepAction;
@@ -213,11 +215,19 @@ fn convert_group(config: &Config, group: &format::Group, report: &mut Report) ->
     }
 }
 
-fn convert_network(network: &format::Network) -> Result<Network, String> {
+#[derive(Debug, thiserror::Error)]
+enum InvalidNetwork {
+    #[error("ext_reservations must be {0} zeros and ones")]
+    Reservations(u64),
+    #[error(transparent)]
+    Settings(#[from] NetworkError),
+}
+
+fn convert_network(network: &format::Network) -> Result<Network, InvalidNetwork> {
     let range = network.network.range();
     let bits = network.ext_reservations.as_bytes();
     if bits.len() as u64 != range.size() || bits.iter().any(|bit| !b"01".contains(bit)) {
-        return Err(format!("ext_reservations must be {} zeros and ones", range.size()));
+        return Err(InvalidNetwork::Reservations(range.size()));
     }
     let mut reserved = AddressSet::default();
     for (address, bit) in range.addresses().zip(bits) {
@@ -243,7 +253,7 @@ fn convert_network(network: &format::Network) -> Result<Network, String> {
         serial: Serial(network.serial_no),
         tags: sort_tags(&network.tags),
     };
-    converted.check().map_err(|error| error.to_string())?;
+    converted.check()?;
     Ok(converted)
 }
 
