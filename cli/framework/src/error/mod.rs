@@ -278,11 +278,12 @@ fn classify_client_error(error: &ClientError) -> (CommandErrorKind, Vec<String>)
         ClientError::NotACluster { .. } => {
             let create = "create a cluster with `gantry cluster init NAME`, or join one with \
                           `gantry join TOKEN`";
+            let adopt = "to take over a Ganeti cluster, see `gantry adopt --help`";
             let other_state_dir =
                 "to use another state directory, set --state-dir or GANTRY_STATE_DIR";
             let remote = "to manage a cluster from here, get a certificate with `gantry cluster \
                           issue-certificate` on one of its nodes";
-            (CommandErrorKind::NotACluster, hints(&[create, remote, other_state_dir]))
+            (CommandErrorKind::NotACluster, hints(&[create, adopt, remote, other_state_dir]))
         }
         ClientError::NoEndpoint { .. } | ClientError::NoDaemon { .. } => {
             (CommandErrorKind::Failed, start_hints())
