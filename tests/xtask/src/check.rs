@@ -119,7 +119,7 @@ impl Step {
             Self::LabImages => {
                 run(command_line("tests/lab/machine build").env("GANTRY_LAB_XEN", "single"))
             }
-            Self::Lab => lab::run_scenarios("smoke::", &[]),
+            Self::Lab => lab::run_scenarios(&["smoke::"], &[]),
             Self::Package => build::build_package(&build::build_program()?),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,59 +21,58 @@ pub(crate) struct Args {
     list: bool,
     /// Test a release build of this commit, and skip the scenarios that have passed with it
     ///
-    /// They run one at a time. The names of those that pass are kept in target/lab-passed.
+    /// They run one at a time, in the given order. Those that pass are listed in target/lab-passed.
     #[arg(long, conflicts_with = "arguments")]
     release: bool,
     /// The beginning of the names of scenarios, such as drbd or smoke::rbd
     ///
-    /// The default is all scenarios, which takes hours.
-    name: Option<String>,
+    /// Separate several with commas. The default is all scenarios, which takes hours.
+    names: Option<String>,
     /// Options of nextest, such as --no-capture or --stress-count 10
     #[arg(allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
 
 pub(crate) fn run_lab(args: &Args) -> Result<()> {
-    let prefix = args.name.as_deref().unwrap_or_default();
+    let prefixes: Vec<&str> = args.names.as_deref().unwrap_or_default().split(',').collect();
     if args.list {
-        println!("{}", list_scenarios("")?.join("\n"));
+        println!("{}", list_scenarios()?.join("\n"));
         Ok(())
     } else if args.release {
-        test_release(prefix)
+        test_release(&prefixes)
     } else {
-        run_scenarios(prefix, &args.arguments)
+        run_scenarios(&prefixes, &args.arguments)
     }
 }
 
-pub(crate) fn run_scenarios(prefix: &str, arguments: &[String]) -> Result<()> {
-    list_scenarios(prefix)?;
+pub(crate) fn run_scenarios(prefixes: &[&str], arguments: &[String]) -> Result<()> {
+    select_scenarios(&list_scenarios()?, prefixes)?;
     let program = match std::env::var_os("GANTRY_LAB_PROGRAM") {
         Some(other) => other.into(),
         None => target_dir().join("debug/gantry"),
     };
     build_programs_disk(&program)?;
-    run(nextest(&program, &format!("/^{prefix}/")).args(arguments))
+    run(nextest(&program, &format!("/^({})/", prefixes.join("|"))).args(arguments))
 }
 
-fn test_release(prefix: &str) -> Result<()> {
+fn test_release(prefixes: &[&str]) -> Result<()> {
     for variable in WEAKENING_VARIABLES {
         ensure!(std::env::var_os(variable).is_none(), "--release cannot be used with {variable}");
     }
     let commit = read_clean_commit()?;
-    let selected = list_scenarios(prefix)?;
+    let all = list_scenarios()?;
+    let selected = select_scenarios(&all, prefixes)?;
     let program = build::build_release("gantry")?;
     build_programs_disk(&program)?;
 
     let directory = target_dir().join("lab-passed");
     std::fs::create_dir_all(&directory)?;
-    let mut record =
-        File::options().read(true).append(true).create(true).open(directory.join(&commit))?;
-    let mut recorded = String::new();
-    record.read_to_string(&mut recorded)?;
-    let mut passed: BTreeSet<&str> = recorded.lines().collect();
+    let path = directory.join(&commit);
+    let mut record = File::options().append(true).create(true).open(&path)?;
     let mut failed = Vec::new();
-    for name in selected.iter().map(String::as_str) {
-        if passed.contains(name) {
+    for name in selected {
+        // Another run may be adding to the record.
+        if read_passed(&path)?.contains(name) {
             continue;
         }
         if run(&mut nextest(&program, &format!("={name}"))).is_err() {
@@ -81,12 +80,15 @@ fn test_release(prefix: &str) -> Result<()> {
             continue;
         }
         ensure!(read_clean_commit()? == commit, "the commit has changed during {name}");
-        writeln!(record, "{name}")?;
-        passed.insert(name);
+        record.write_all(format!("{name}\n").as_bytes())?;
     }
-    println!("{} of {} scenarios have passed at {commit}", passed.len(), list_scenarios("")?.len());
+    println!("{} of {} scenarios have passed at {commit}", read_passed(&path)?.len(), all.len());
     ensure!(failed.is_empty(), "these have failed:\n  {}", failed.join("\n  "));
     Ok(())
+}
+
+fn read_passed(record: &Path) -> Result<BTreeSet<String>> {
+    Ok(std::fs::read_to_string(record)?.lines().map(str::to_owned).collect())
 }
 
 fn read_clean_commit() -> Result<String> {
@@ -117,17 +119,25 @@ fn nextest(program: &Path, matcher: &str) -> Command {
     nextest
 }
 
-/// Fails if no name begins with `prefix`.
-fn list_scenarios(prefix: &str) -> Result<Vec<String>> {
+fn list_scenarios() -> Result<Vec<String>> {
     let list = read_stdout(&mut command_line(
         "cargo test --quiet --workspace --test scenarios -- --list",
     ))?;
-    let all = list.lines().filter_map(|line| line.strip_suffix(": test"));
-    let names: Vec<String> =
-        all.filter(|name| name.starts_with(prefix)).map(str::to_owned).collect();
-    ensure!(
-        !names.is_empty(),
-        "there is no scenario {prefix:?}; `cargo xtask lab --list` shows them"
-    );
-    Ok(names)
+    Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+}
+
+/// Returns the names in the order of `prefixes`. Fails if one of those matches nothing.
+fn select_scenarios<'a>(all: &'a [String], prefixes: &[&str]) -> Result<Vec<&'a str>> {
+    let mut selected = Vec::new();
+    for prefix in prefixes {
+        let mut names: Vec<&str> =
+            all.iter().map(String::as_str).filter(|name| name.starts_with(prefix)).collect();
+        ensure!(
+            !names.is_empty(),
+            "there is no scenario {prefix:?}; `cargo xtask lab --list` shows them"
+        );
+        names.retain(|name| !selected.contains(name));
+        selected.extend(names);
+    }
+    Ok(selected)
 }
