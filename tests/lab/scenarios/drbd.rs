@@ -92,7 +92,7 @@ fn replicas_are_reported_and_the_advice_of_verify_repairs_them() {
     Finding::wait_for(&lab1, "ENODEDRBDHELPER").repair_on(&lab2);
 
     lab2.run("lvcreate -q -y -an -Zn -L 4M -n stray xenvg");
-    Finding::wait_for(&lab1, "ENODEORPHANLV").repair_on(&lab2);
+    Finding::wait_for(&lab1, "ENODEORPHANLV").repair_with(&lab2, 1, "");
 
     let stray = "00000000-0000-4000-8000-000000000001";
     let is_drbd_9 = lab2.run("cat /sys/module/drbd/version").text().starts_with("9.");

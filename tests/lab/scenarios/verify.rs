@@ -31,7 +31,7 @@ impl<'a> Finding<'a> {
 
     /// Like [`Self::repair_on`], with the command at `index` and further arguments.
     #[track_caller]
-    fn repair_with(&self, node: &Machine, index: usize, arguments: &str) {
+    pub(crate) fn repair_with(&self, node: &Machine, index: usize, arguments: &str) {
         let command = self.message.split('`').nth(2 * index + 1).expect(&self.message);
         node.run("ln -sf $(which gantry) /bin/lvmstrap");
         node.run(&format!("{} {arguments}", command.replace("gnt-", "gantry ")));
