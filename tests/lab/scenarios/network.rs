@@ -53,10 +53,10 @@ impl<'a> Guest<'a> {
 }
 
 pub(crate) fn kvm_cluster<const N: usize>() -> [Machine; N] {
-    let machines = boot(Hardware::Plain);
+    let machines = boot(Hardware::Kvm);
     for machine in &machines {
         machine.create_volume_group();
-        machine.run("modprobe kvm_amd; cp /opt/srv/vmlinux /srv");
+        machine.run("cp /opt/srv/vmlinux /srv");
     }
     let options = "--enabled-disk-templates file,drbd -H 'kvm:kvm_flag=enabled,\
         kernel_path=/srv/vmlinux,initrd_path=/srv/shell,\

@@ -90,9 +90,8 @@ fn gluster() {
 #[test]
 #[ignore = "needs the lab"]
 fn kvm() {
-    let machines = boot(Hardware::Plain);
+    let machines = boot(Hardware::Kvm);
     let [lab] = &machines;
-    lab.run("modprobe kvm_amd");
     form_cluster(&machines, "--enabled-disk-templates file -H kvm:kvm_flag=enabled");
     lab.add_guest("-s 4M");
     lab.wait_for_guest_boot(1);

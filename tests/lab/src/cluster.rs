@@ -40,7 +40,7 @@ impl Machine {
     pub fn launch_daemon(&self) {
         let variables = if self.hardware().has_xen() { "GANTRY_TEST_SLOW_MACHINE=1 " } else { "" };
         // The machines have no systemd, which would normally provide /dev/net/tun.
-        if self.hardware() == Hardware::Plain {
+        if matches!(self.hardware(), Hardware::Plain | Hardware::Kvm) {
             self.run("modprobe tun");
         }
         self.run(&format!("{variables}setsid -f gantry daemon >>/var/log/gantry 2>&1"));

@@ -29,6 +29,8 @@ const COPY_FILES: &str =
 pub enum Hardware {
     /// Linux with 2 GiB.
     Plain,
+    /// Like `Plain`, with `kvm_amd` and one processor. With two, QEMU 7.2 hangs now and then.
+    Kvm,
     /// Linux as the dom0 of Xen, for PV guests.
     Xen,
     /// Like `Xen`, with an IOMMU.
@@ -52,6 +54,7 @@ impl Hardware {
     fn variables(self) -> Vec<(&'static str, &'static str)> {
         match self {
             Self::Plain => vec![],
+            Self::Kvm => vec![("GANTRY_LAB_CPUS", "1")],
             Self::Xen => vec![("GANTRY_LAB_XEN", "single")],
             Self::XenWithIommu => vec![("GANTRY_LAB_XEN", "single"), ("GANTRY_LAB_IOMMU", "1")],
             Self::XenForPvh => vec![("GANTRY_LAB_XEN", "single"), ("GANTRY_LAB_SVM", "1")],
@@ -101,6 +104,9 @@ pub fn boot<const N: usize>(hardware: Hardware) -> [Machine; N] {
     for machine in &mut machines {
         machine.wait_for_boot();
         machine.run(COPY_FILES);
+        if hardware == Hardware::Kvm {
+            machine.run("modprobe kvm_amd");
+        }
         if hardware.has_xen() {
             machine.run("cp /opt/srv/vmlinux /srv");
         }
