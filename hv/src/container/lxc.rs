@@ -400,6 +400,14 @@ mod replay {
         session.check_file(&config);
         lxc.run(guest).await.expect("runs");
         session.check_file(&guest.dir.join("enter"));
+        if session.is_recording() {
+            // An init ignores the signal until it has a handler, and this test sends only one.
+            let is_up = || async {
+                let console = std::fs::read_to_string(guest.dir.join("console"));
+                Ok(console.is_ok_and(|text| text.contains("GUEST UP")).then_some(()))
+            };
+            poll_until(Duration::from_secs(60), is_up).await.expect("seen").expect("it boots");
+        }
         lxc.request_shutdown(guest).await.expect("asked");
         if session.is_recording() {
             let is_off = || async {
