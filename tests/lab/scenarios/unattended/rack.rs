@@ -29,6 +29,8 @@ impl Rack {
     pub(super) fn build() -> Self {
         let image = Shell::host().run(&format!("tests/lab/debian {PACKAGES}"));
         let network = Network::create();
+        // In the background, a missing program would only show as missing notifications.
+        network.run("type socat");
         let receiver = tempfile::tempdir().expect("a directory");
         let path = receiver.path().display();
         network.write(&format!("{path}/receiver"), RECEIVER);
