@@ -25,7 +25,8 @@ fn serve_cloud_image(network: &Network) -> TempDir {
     let site = tempfile::tempdir().expect("a directory");
     network.run(&format!(
         "cd {root}
-         openssl req -x509 -noenc -keyout key -out certificate -subj /CN={SITE}
+         openssl req -x509 -noenc -keyout key -out certificate -subj /CN={SITE} \
+           -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:{SITE}
          setsid -f {repository}/tests/lab/https-server certificate key
          mkdir -p images/cloud/trixie/latest
          cd images/cloud/trixie/latest
