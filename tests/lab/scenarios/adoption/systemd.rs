@@ -88,10 +88,12 @@ fn cluster_with_failed_hand_back() -> GanetiCluster<3> {
     let cluster = cluster(GanetiVersion::V3_0, trace);
     let [lab1, lab2, _] = &cluster.nodes;
     lab1.run(START);
+    // The new QEMU's log must not count: it says "active" before the old one is told to send.
     lab2.run(
         "daemon=$(systemctl show --value -p MainPID gantry)
-         truncate -s 0 /run/qemu*.log
-         until grep -a active /run/qemu*.log; do sleep 0.01; done && kill -STOP $daemon &",
+         old_logs=$(ls /run/qemu*.log)
+         truncate -s 0 $old_logs
+         until grep -a active $old_logs; do sleep 0.01; done && kill -STOP $daemon &",
     );
     lab1.run(&format!("{HAND_BACK} >/tmp/output 2>&1 &"));
     lab2.wait_for("cat /run/qemu*.log", "completed");
