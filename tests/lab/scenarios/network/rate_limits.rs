@@ -8,7 +8,9 @@ const READ: &str = "dd if=/dev/vda of=/dev/null bs=32k count=64 iflag=direct";
 const READ_SECOND_DISK: &str = "dd if=/dev/vdb of=/dev/null bs=32k count=64 iflag=direct";
 const WRITE: &str = "dd if=/dev/zero of=/dev/vda bs=32k count=64 oflag=direct";
 const RECEIVE: &str = "[ $(nc 192.0.2.1 5000 </dev/null | wc -c) -eq 2097152 ]";
-const SEND: &str = "[ $(head -c 2097152 /dev/zero | nc 192.0.2.1 5001) -eq 2097152 ]";
+// With the small writes of `nc` itself, this would be slow even without a limit.
+const SEND: &str =
+    r#"nc 192.0.2.1 5001 -e sh -c "dd if=/dev/zero bs=32k count=64 2>&-; grep -qx 2097152""#;
 
 /// Runs `command`, and returns whether it took at least 6 seconds on the guest's clock.
 #[track_caller]
@@ -24,7 +26,7 @@ fn limits_change_live_and_follow_the_guest() {
     let [lab1, _lab2] = kvm_cluster();
     lab1.run(
         "setsid busybox nc -ll -p 5000 -e head -c 2097152 /dev/zero </dev/null >/dev/null 2>&1 &
-         setsid busybox nc -ll -p 5001 -e wc -c </dev/null >/dev/null 2>&1 &",
+         setsid -f socat TCP-LISTEN:5001,fork 'SYSTEM:head -c 2097152 | wc -c' >/dev/null 2>&1",
     );
     let guest = Guest::start(&lab1, "one", "-t file -n lab1 --limit-disk-read 256K", "192.0.2.71");
     let modify = |options: &str| {
