@@ -248,7 +248,9 @@ fn hbal_copies_disks_to_an_empty_node() {
 #[test]
 fn burnin_leaves_out_a_node_in_maintenance() {
     let cluster = Cluster::with_one_node();
-    cluster.gantry(&["cluster", "maintain", "-f", "false"]).failure(1);
+    cluster.run_line("cluster modify --enabled-hypervisors fake");
+    let paused = cluster.gantry(&["cluster", "maintain", "-f", "false"]);
+    assert!(paused.failure(1).contains("the command ended with exit code 1"), "{paused}");
     let refused = cluster.gantry(&["cluster", "burnin", "-t", "fake", "-o", "noop", "new"]);
     assert!(refused.failure(1).contains("needs 1 node(s) that take instances"), "{refused}");
 }
