@@ -139,6 +139,8 @@ fn a_tpm_has_its_state_on_a_volume_and_its_guest_has_a_cgroup() {
     lab.add_guest("-t plain -s 4M -H kvm:kvm_flag=disabled,tpm");
     lab.run("cat /proc/$(cat /var/lib/gantry/run/kvm/*/pid)/cgroup")
         .assert_matches("^0::/gantry-kvm/");
+    // A process that outlives QEMU makes the first attempt to remove the cgroup fail.
+    lab.run("sleep 600 >/dev/null 2>&1 & echo $! | tee /sys/fs/cgroup/gantry-kvm/*/cgroup.procs");
     lab.run("gantry instance reboot --shutdown-timeout 0 web1");
     lab.run("gantry instance shutdown --timeout 0 web1; lvchange -ay xenvg");
     lab.assert_fails("cmp --bytes 65536 /dev/xenvg/*disk1 /dev/zero", "differ");

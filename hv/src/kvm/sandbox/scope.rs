@@ -4,6 +4,7 @@
 //! daemon never kills it. QEMU's `-daemonize` also gives it its own session.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use gantry_host::{Blocking, Cgroup, Command};
 use nix::unistd::{AccessFlags, access};
@@ -12,9 +13,14 @@ use crate::error::{HvError, io_error};
 use crate::kvm::hypervisor::in_run_dir;
 use crate::kvm::lifecycle::records::GuestRecord;
 use crate::kvm::run_dir::RunDir;
+use crate::managed::poll_until;
 
 /// Without systemd, the cgroups of all guests are below this one.
 const PARENT_CGROUP: &str = "gantry-kvm";
+
+/// How long killed processes may take to leave the cgroup. A guest's exit is reported only
+/// afterwards, so this must be shorter than the time for which a stop waits.
+const CGROUP_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a program in the cgroup whose directory is `$0`.
 const CGROUP_WRAPPER_SCRIPT: &str = r#"mkdir -p "$0" && echo $$ >"$0/cgroup.procs" && exec "$@""#;
@@ -117,16 +123,23 @@ pub(crate) async fn clean_up_after_exit(
     record: &GuestRecord,
 ) -> Result<(), HvError> {
     crate::kvm::lifecycle::tpm::kill(blocking, dir, record).await?;
-    let group = cgroup(record);
-    let remove =
-        move |_: &RunDir| group.kill_and_remove().map_err(io_error("remove", group.path()));
-    in_run_dir(blocking, dir, remove).await.map(drop)
+    let try_remove = || {
+        let group = cgroup(record);
+        in_run_dir(blocking, dir, move |_| {
+            let is_removed = group.kill_and_remove().map_err(io_error("remove", group.path()))?;
+            Ok(is_removed.then_some(()))
+        })
+    };
+    poll_until(CGROUP_REMOVAL_TIMEOUT, try_remove).await?.ok_or_else(|| HvError::Unexpected {
+        reason: format!(
+            "processes in {} are still there after they were killed",
+            cgroup(record).path().display()
+        ),
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use gantry_model::config::GuestSpec;
     use gantry_model::ids::{InstanceUuid, RunEpoch};
     use gantry_model::names::InstanceName;
