@@ -18,6 +18,7 @@ use tempfile::NamedTempFile;
 use crate::drbd::{self, IN_SYNC_PATTERN, STATE_COMMAND};
 
 const ADD: &str = "add -t drbd -n lab2:lab3 -s 8M --no-nics --image /srv/writer.img";
+const GROW: &str = "grow-disk web1 0 4M";
 
 /// The suffix keeps a truncated number from being read.
 const FOLLOW_CONSOLE: &str =
@@ -32,7 +33,7 @@ const REPLICA_OPERATIONS: [&str; 8] = [
     "failover -f --shutdown-timeout 0 web1",
     "replace-disks -s web1",
     "replace-disks -p web1",
-    "grow-disk web1 0 4M",
+    GROW,
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -216,6 +217,12 @@ impl Cluster {
         }
         panic!("no repair has helped: {}", self.master().try_run("gantry instance info web1"));
     }
+
+    /// Migrations and conversions are refused until an interrupted growth is repeated.
+    fn finish_growth(&self) {
+        let size = self.master().guest_field("disk.size/0");
+        self.master().run(&format!("gantry instance grow-disk --absolute web1 0 {size}"));
+    }
 }
 
 #[test]
@@ -238,6 +245,9 @@ fn no_acknowledged_block_is_lost() {
             cluster.attempt("instance remove -f web2");
         }
         cluster.repair();
+        if matches!(operation, Operation::OnReplicas(GROW)) {
+            cluster.finish_growth();
+        }
     }
 
     let n_boots = cluster.read_log().n_boots();
