@@ -80,6 +80,13 @@ fn a_guest_that_cannot_move_keeps_running_and_has_its_console() {
     assert_writes_under_ganeti(lab2, "web1");
 }
 
+/// Keeps a killed daemon down. `systemctl stop` would not do, because it wakes a frozen one.
+fn disable_daemon_restart(node: &Shell) {
+    node.run("mkdir /run/systemd/system/gantry.service.d");
+    node.write("/run/systemd/system/gantry.service.d/lab.conf", "[Service]\nRestart=no");
+    node.run("systemctl daemon-reload");
+}
+
 /// Returns a cluster in which `web1` is paused in two QEMUs, and its node is offline.
 ///
 /// The guest is large, so that the daemon can be frozen while QEMU is sending it.
@@ -88,6 +95,7 @@ fn cluster_with_failed_hand_back() -> GanetiCluster<3> {
     let cluster = cluster(GanetiVersion::V3_0, trace);
     let [lab1, lab2, _] = &cluster.nodes;
     lab1.run(START);
+    disable_daemon_restart(lab2);
     // The new QEMU's log must not count: it says "active" before the old one is told to send.
     lab2.run(
         "daemon=$(systemctl show --value -p MainPID gantry)
@@ -97,7 +105,7 @@ fn cluster_with_failed_hand_back() -> GanetiCluster<3> {
     );
     lab1.run(&format!("{HAND_BACK} >/tmp/output 2>&1 &"));
     lab2.wait_for("cat /run/qemu*.log", "completed");
-    lab2.run("systemctl stop --no-block gantry; systemctl kill --signal KILL gantry");
+    lab2.run("systemctl kill --signal KILL gantry");
     lab1.run("gantry node modify -f --offline yes lab2");
     lab1.wait_for("cat /tmp/output", "did not get");
     lab2.run("systemctl start gantry");
@@ -123,7 +131,7 @@ fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
     let [lab1, lab2, _] = &cluster.nodes;
     lab1.wait_for("gantry node modify -f --offline no lab2", "");
     assert_writes_under_gantry(lab1);
-    lab2.run("pgrep -c qemu-system").assert_is("1");
+    lab2.wait_for("pgrep -c qemu-system", "^1$");
     lab1.run(HAND_BACK);
     assert_writes_under_ganeti(lab2, "web1");
 }
