@@ -50,8 +50,14 @@ fn needs_no_control_of_guest(op: &OpCode) -> bool {
 
 fn check_guests_are_ours(op: &OpCode, state: &ClusterState) -> Result<(), Fault> {
     for name in op.clone().referenced_names().instances {
-        if state.instance_by_name(name).is_some_and(|instance| state.is_with_ganeti(instance.uuid))
-        {
+        let Some(instance) = state.instance_by_name(name) else { continue };
+        if state.is_in_handover(instance.uuid) {
+            return Err(wrong_state(format!(
+                "the handover of instance {name} did not finish; run `gantry adopt start` to keep \
+                 it in Gantry, or `gantry adopt hand-back`"
+            )));
+        }
+        if state.is_with_ganeti(instance.uuid) {
             return Err(wrong_state(format!(
                 "instance {name} is still with Ganeti; `gantry adopt start` takes it over, or says \
                  why it needs `gantry instance reboot {name}`"

@@ -25,10 +25,17 @@ impl ClusterState {
         self.adoption.as_ref().is_some_and(|adoption| adoption.with_ganeti.contains(&instance))
     }
 
-    /// The instances that `owner` does not have yet, by name. Forthcoming ones belong to both.
+    /// Whether the guest of an instance may be a process of either owner's.
+    pub fn is_in_handover(&self, instance: InstanceUuid) -> bool {
+        self.adoption.as_ref().is_some_and(|adoption| adoption.in_handover.contains(&instance))
+    }
+
+    /// The instances that `owner` does not have yet, by name. Forthcoming ones belong to both, and
+    /// those in a handover to neither.
     pub fn instances_not_with(&self, owner: GuestOwner) -> Vec<InstanceName> {
         let is_pending = |uuid: &InstanceUuid| {
-            self.is_with_ganeti(*uuid) == (owner == GuestOwner::Gantry)
+            let is_with_other = self.is_with_ganeti(*uuid) == (owner == GuestOwner::Gantry);
+            (is_with_other || self.is_in_handover(*uuid))
                 && self.instances[uuid].forthcoming.is_none()
         };
         let pending = self.instance_names.iter().filter(|(_, uuid)| is_pending(uuid));
@@ -42,6 +49,7 @@ impl ClusterState {
                 self.adoption = Some(Arc::new(Adoption {
                     phase: AdoptionPhase::Importing,
                     with_ganeti: BTreeSet::new(),
+                    in_handover: BTreeSet::new(),
                     parameters: parameters.clone(),
                     handed_back_by: None,
                 }));
@@ -51,6 +59,12 @@ impl ClusterState {
                     self.filters.insert(filter.uuid, Arc::new(filter.clone()));
                 }
                 self.update_adoption(|adoption| adoption.phase = AdoptionPhase::Trial);
+            }
+            (AdoptionChange::BeginHandover { instance }, Some(AdoptionPhase::Trial)) => {
+                self.update_adoption(|adoption| {
+                    adoption.with_ganeti.insert(*instance);
+                    adoption.in_handover.insert(*instance);
+                });
             }
             (AdoptionChange::Owner { instance, owner }, Some(_)) => {
                 self.set_owner(*instance, *owner);
@@ -95,6 +109,7 @@ impl ClusterState {
 
     fn set_owner(&mut self, instance: InstanceUuid, owner: GuestOwner) {
         self.update_adoption(|adoption| {
+            adoption.in_handover.remove(&instance);
             match owner {
                 GuestOwner::Ganeti => adoption.with_ganeti.insert(instance),
                 GuestOwner::Gantry => adoption.with_ganeti.remove(&instance),

@@ -57,7 +57,10 @@ impl Handler<ChangeAdoption> for ClusterActor {
         reply: Reply<Result<(), Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        if matches!(message.change, AdoptionChange::Owner { .. }) {
+        if matches!(
+            message.change,
+            AdoptionChange::BeginHandover { .. } | AdoptionChange::Owner { .. }
+        ) {
             let text = "change: only a job can give an instance another owner";
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }

@@ -29,6 +29,9 @@ pub struct Adoption {
     /// The instances whose guest, if there is one, may be a process of Ganeti's. Gantry watches
     /// and stops such a guest, but cannot change it. A start or a failover removes the entry.
     pub with_ganeti: BTreeSet<InstanceUuid>,
+    /// Those of `with_ganeti` whose handover is running or has failed. Only their nodes know whose
+    /// process has the guest.
+    pub in_handover: BTreeSet<InstanceUuid>,
     pub parameters: GanetiParameters,
     /// The node that has ended the cluster, and so is the one to start Ganeti.
     pub handed_back_by: Option<NodeName>,
@@ -75,6 +78,8 @@ pub enum AdoptionChange {
     Begin { parameters: GanetiParameters, last_job: JobId },
     /// Begins the trial. The filters come last, because they could have kept nodes from joining.
     Open { filters: Vec<JobFilter> },
+    /// Records that an instance may be with either owner, until the next [`Self::Owner`].
+    BeginHandover { instance: InstanceUuid },
     /// Records who has an instance.
     Owner { instance: InstanceUuid, owner: GuestOwner },
     /// Gives up the way back. Refused while an instance is with Ganeti.

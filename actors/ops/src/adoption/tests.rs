@@ -1,14 +1,16 @@
 //! Tests of what a cluster does and refuses during an adoption.
 
 use gantry_model::config::adoption::AdoptionChange;
-use gantry_model::config::adoption::GuestOwner::{Ganeti, Gantry};
+use gantry_model::config::adoption::GuestOwner::{self, Ganeti, Gantry};
 use gantry_model::config::disks::PORT_FIRST;
 use gantry_model::config::machine::Board;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::{OpCode, RebootType};
 use gantry_model::rpc::report::GuestState;
 use serde_json::json;
 
-use crate::fixture::{Fixture, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
 use crate::samples::adoption::{change, hand_over, importing, on_trial};
 use crate::samples::disks::replace;
 use crate::samples::model::{modify, op};
@@ -27,6 +29,49 @@ fn with_failed_hand_back() -> Fixture {
     let uuid = fixture.instance().uuid;
     fixture.nodes.guests.get_mut(&uuid).expect("it runs").state = GuestState::Moved;
     fixture
+}
+
+/// Applies what a handover records before its node call, whose answer is then lost.
+fn with_unanswered_handover(from: GuestOwner, to: GuestOwner) -> Fixture {
+    let mut fixture = on_trial(from);
+    let op = OpCode::from(hand_over(to));
+    let plan = fixture.check(&op).expect("it is allowed");
+    for step in all_steps(&op, &plan) {
+        let StepAction::Config(deltas) = step.action else { break };
+        for delta in deltas {
+            let ConfigDelta::Adoption(recorded) = delta else { panic!("unexpected {delta:?}") };
+            change(&mut fixture, recorded).expect("it is on trial");
+        }
+    }
+    fixture
+}
+
+#[test]
+fn after_an_unanswered_handover_neither_owner_has_the_guest() {
+    for (from, to) in [(Ganeti, Gantry), (Gantry, Ganeti)] {
+        let mut fixture = with_unanswered_handover(from, to);
+        assert!(fixture.check_error(migrate()).1.contains("did not finish"));
+        change(&mut fixture, AdoptionChange::Commit).unwrap_err();
+        change(&mut fixture, hand_back()).unwrap_err();
+    }
+}
+
+#[test]
+fn a_handover_in_either_direction_finishes_an_unanswered_one() {
+    for (owner, end) in [(Gantry, AdoptionChange::Commit), (Ganeti, hand_back())] {
+        let mut fixture = with_unanswered_handover(Gantry, Ganeti);
+        fixture.run(hand_over(owner));
+        change(&mut fixture, end).unwrap();
+    }
+}
+
+#[test]
+fn a_guest_is_ours_again_once_a_start_has_undone_its_hand_back() {
+    let mut fixture = with_unanswered_handover(Gantry, Ganeti);
+    let uuid = fixture.instance().uuid;
+    fixture.nodes.guests.get_mut(&uuid).expect("it runs").state = GuestState::Moved;
+    fixture.run(op("INSTANCE_STARTUP", json!({ "instance_name": "web1" })));
+    change(&mut fixture, AdoptionChange::Commit).unwrap();
 }
 
 #[test]

@@ -3,9 +3,10 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
-use gantry_model::config::adoption::GuestOwner;
+use gantry_model::config::adoption::{AdoptionChange, GuestOwner};
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceHandOver;
 use gantry_model::rpc::calls::InstanceChangeOwner;
@@ -17,9 +18,9 @@ use crate::{LogicalUnit, adoption, wrong_state};
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    calls: Vec<Step>,
-    /// Records the new owner, unless the guest needs a restart.
-    record: Step,
+    instance: InstanceUuid,
+    /// All steps before the one that records the owner.
+    steps: Vec<Step>,
 }
 
 impl LogicalUnit for InstanceHandOver {
@@ -53,31 +54,41 @@ impl LogicalUnit for InstanceHandOver {
 
         let owner = if self.to_ganeti { GuestOwner::Ganeti } else { GuestOwner::Gantry };
         let spec = guest::spec(state, instance, instance.run_epoch)?;
-        let mut calls = guest::stop_leftovers_steps(state, facts, instance);
+        let mut steps = guest::stop_leftovers_steps(state, facts, instance);
         match guest::reported_guest(facts, instance, node)? {
             Some(report) if report.state.is_off() => {
-                calls.extend(guest::clean_up_steps(&spec, node));
+                steps.extend(guest::clean_up_steps(&spec, node));
             }
             Some(_) => {
+                steps.push(begin_step(instance));
                 let action = StepAction::call(node.uuid, InstanceChangeOwner { spec, owner });
-                calls.push(Step::new(format!("hand instance {name} over to {owner}"), action));
+                steps.push(Step::new(format!("hand instance {name} over to {owner}"), action));
             }
             None => {}
         }
-        Ok(Plan { calls, record: adoption::owner_step(instance.uuid, owner) })
+        Ok(Plan { instance: instance.uuid, steps })
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let mut steps = plan.calls.clone();
-        if find_restart_reason(done).is_none() {
-            steps.push(plan.record.clone());
-        }
+        let has_moved = find_restart_reason(done).is_none();
+        let owner = match (self.to_ganeti, has_moved) {
+            (true, true) | (false, false) => GuestOwner::Ganeti,
+            (true, false) | (false, true) => GuestOwner::Gantry,
+        };
+        let mut steps = plan.steps.clone();
+        steps.push(adoption::owner_step(plan.instance, owner));
         steps
     }
 
     fn result(&self, _plan: &Plan, done: &[StepRecord]) -> Result<Option<String>, Fault> {
         Ok(find_restart_reason(done).cloned())
     }
+}
+
+/// The node may move the guest and then fail to answer, so the old owner must not stay on record.
+fn begin_step(instance: &Instance) -> Step {
+    let delta = ConfigDelta::Adoption(AdoptionChange::BeginHandover { instance: instance.uuid });
+    Step::new("record that the handover begins", StepAction::change(delta))
 }
 
 fn find_restart_reason(done: &[StepRecord]) -> Option<&String> {

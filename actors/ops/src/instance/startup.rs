@@ -3,6 +3,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -31,8 +32,8 @@ pub struct Plan {
     serial: Serial,
     /// Whether the guest is already running, so that at most the admin state has to be set.
     is_running: bool,
-    /// The step that lets the running guest execute, if it does not.
-    resume: Option<Step>,
+    /// The steps that let the running guest execute, if it does not.
+    resume: Vec<Step>,
     /// Whether the previous guest has exited on its own and has not been cleaned up.
     has_exited: bool,
     /// Whether the admin state was already `up`.
@@ -62,7 +63,7 @@ impl Plan {
             node: node.clone(),
             serial: instance.serial,
             is_running: false,
-            resume: None,
+            resume: Vec::new(),
             has_exited: false,
             is_up: instance.admin_state == AdminState::Up,
             offline: false,
@@ -77,11 +78,14 @@ impl Plan {
     }
 }
 
-/// Returns the step that lets an existing guest execute, if it does not.
-fn resume_step(spec: &GuestSpec, node: &Node, state: GuestState) -> Option<Step> {
+/// Returns the steps that let an existing guest execute, if it does not.
+fn resume_steps(spec: &GuestSpec, node: &Node, state: GuestState) -> Vec<Step> {
     match state {
         // Any other guest that has moved counts as ended.
-        GuestState::Moved => Some(adoption::undo_hand_back_step(spec.clone(), node.uuid)),
+        GuestState::Moved => vec![
+            adoption::undo_hand_back_step(spec.clone(), node.uuid),
+            adoption::owner_step(spec.instance, GuestOwner::Gantry),
+        ],
         // A live move has brought the guest here, and has failed to resume it.
         GuestState::Arriving => {
             let resume = InstanceResume {
@@ -92,9 +96,10 @@ fn resume_step(spec: &GuestSpec, node: &Node, state: GuestState) -> Option<Step>
                 paused: false,
             };
             let name = format!("resume instance {}", spec.name);
-            Some(Step::new(name, StepAction::call(node.uuid, resume)))
+            vec![Step::new(name, StepAction::call(node.uuid, resume))]
         }
-        _ => state.is_resumable().then(|| guest::resume_step(spec, node)),
+        _ if state.is_resumable() => vec![guest::resume_step(spec, node)],
+        _ => Vec::new(),
     }
 }
 
@@ -184,7 +189,8 @@ impl LogicalUnit for InstanceStartup {
                 .filter(|_| will_be_up),
             resume: report
                 .filter(|_| is_running && !self.startup_paused)
-                .and_then(|report| resume_step(&spec, node, report.state)),
+                .map(|report| resume_steps(&spec, node, report.state))
+                .unwrap_or_default(),
             is_running,
             has_exited,
             secondary: guest::online_secondary(state, instance)

@@ -8,6 +8,9 @@ const START: &str = "gantry adopt start --force";
 const HAND_BACK: &str = "gantry adopt hand-back --force";
 const STAGE: &str = "/var/lib/gantry-adoption/stage";
 
+/// The arguments exclude the zombie that QEMU leaves for a while when it daemonizes.
+const COUNT_QEMUS: &str = "pgrep -cf '^[^ ]*qemu.* -name web1'";
+
 /// Creates a cluster with `web1` on lab2. Without its boot sector, it would not survive a restart.
 fn cluster<const N: usize>(version: GanetiVersion, options: &str) -> GanetiCluster<N> {
     let cluster = GanetiCluster::create(version);
@@ -119,7 +122,7 @@ fn a_removal_after_a_failed_hand_back_leaves_no_qemu() {
     let [lab1, lab2, _] = &cluster.nodes;
     lab1.run("gantry cluster watcher pause 1h");
     lab1.wait_for("gantry node modify -f --offline no lab2", "");
-    lab2.run("pgrep -c qemu-system").assert_is("2");
+    lab2.run(COUNT_QEMUS).assert_is("2");
     lab1.run("gantry instance remove -f web1");
     lab2.assert_fails("pgrep -a qemu-system", "");
 }
@@ -131,8 +134,47 @@ fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
     let [lab1, lab2, _] = &cluster.nodes;
     lab1.wait_for("gantry node modify -f --offline no lab2", "");
     assert_writes_under_gantry(lab1);
-    lab2.wait_for("pgrep -c qemu-system", "^1$");
+    lab2.wait_for(COUNT_QEMUS, "^1$");
     lab1.run(HAND_BACK);
+    assert_writes_under_ganeti(lab2, "web1");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_hand_back_that_has_failed_after_its_switchover_prevents_the_commit() {
+    let cluster = cluster_with_failed_hand_back();
+    let [lab1, lab2, _] = &cluster.nodes;
+    // This rename is the switchover, and would have been the daemon's next action.
+    lab2.run("record=$(find /var/lib/gantry -name '*.staged'); mv $record ${record%.staged}");
+    lab1.wait_for("gantry node modify -f --offline no lab2", "");
+    lab1.assert_fails("gantry adopt commit --force", "web1");
+    let migrate = "gantry instance migrate -f --non-live -n lab3 web1";
+    lab1.assert_fails(migrate, "handover.*did not finish");
+
+    lab1.run(START);
+    lab2.run(COUNT_QEMUS).assert_is("1");
+    lab1.run(migrate);
+    assert_writes_under_gantry(lab1);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_guest_whose_adoption_has_failed_after_its_switchover_is_handed_back() {
+    let cluster = cluster(GanetiVersion::V3_0, "");
+    let [lab1, lab2, _] = &cluster.nodes;
+    disable_daemon_restart(lab2);
+    let old_qemu = lab2.run("pgrep qemu-system").text().to_owned();
+    lab1.run(&format!("{START} >/tmp/output 2>&1 &"));
+    // The daemon answers only after Ganeti's library has cleaned up after the old QEMU.
+    lab2.run(&format!("while [ -e /proc/{old_qemu} ]; do sleep 0.01; done; pkill -9 -x gantry"));
+    lab1.run("gantry node modify -f --offline yes lab2");
+    lab1.wait_for("cat /tmp/output", "did not get");
+    lab2.run("systemctl start gantry");
+    lab1.wait_for("gantry node modify -f --offline no lab2", "");
+
+    lab1.run(HAND_BACK);
+    lab1.run("gnt-instance list --no-headers -o status web1").assert_is("running");
+    lab2.run(COUNT_QEMUS).assert_is("1");
     assert_writes_under_ganeti(lab2, "web1");
 }
 
