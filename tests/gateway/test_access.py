@@ -38,9 +38,16 @@ class Access(ClusterTestCase):
 
     def test_a_tenant_hears_only_of_its_own(self):
         with self.api.open("GET /3/events", user="tenant") as stream:
-            for name in ["foreign", "own"]:
-                self.api.run_job(f"PATCH /3/instances/{name}", {"vcpus": 2})
-            self.assertEqual(next(data for kind, data, _ in events(stream) if kind)["name"], "own")
+            self.api.run_job("PATCH /3/instances/foreign", {"vcpus": 2})
+            job = self.api.run_job("PATCH /3/instances/own", {"vcpus": 2})["id"]
+            heard = set()
+            for kind, data, _ in events(stream):
+                if kind:
+                    heard.add(data.get("name"))
+                    if data.get("job") == job:
+                        break
+        # Another test gives "reused" to the tenant, and its last event can arrive this late.
+        self.assertEqual(heard - {"reused"}, {"own"})
 
     def test_a_tenant_cannot_find_a_foreign_instance_by_searching(self):
         self.assertEqual(self.api.get("/3/instances?search=foreign", user="tenant"), {"items": [], "total": 0, "next": None})
