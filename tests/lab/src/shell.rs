@@ -10,7 +10,7 @@ use regex::bytes::{Regex, RegexBuilder};
 
 /// The timeout of each command. It is enough for the slowest ones on a busy host: Ceph's
 /// conformance suite, or a build.
-const COMMAND_TIMEOUT: &str = "45m";
+const COMMAND_TIMEOUT: &str = "90m";
 
 /// How long a condition may take to become true. Only a scenario that fails waits that long.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
