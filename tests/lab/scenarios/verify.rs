@@ -106,6 +106,7 @@ fn a_missing_bridge_and_a_crashed_guest() {
 #[test]
 #[ignore = "needs the lab"]
 fn a_missing_and_a_different_os_definition() {
+    Shell::host().require_packages("rsync");
     let [lab1, lab2] = cluster();
     // The advice needs rsync and ssh, but the machines have only dropbear's client.
     let pack_rsync = "tar -ch --transform 's,^lib/,usr/lib/,' /usr/bin/rsync \

@@ -43,6 +43,7 @@ pub struct Container {
 impl Network {
     /// Creates the namespace. Dropping the value deletes it and kills its processes.
     pub fn create() -> Self {
+        Shell::host().require_packages("systemd-container");
         let name = format!("gantry-lab-{}", std::process::id());
         Shell::host().run(&format!("ip netns add {name}"));
         let shell = Shell::new("router", &["ip", "netns", "exec", &name, "bash", "-c"]);

@@ -78,13 +78,6 @@ impl Sandbox {
         Self { unshare, shell, _directory: directory }
     }
 
-    /// Fails unless the host has these Debian packages, which `.ci/install` leaves out.
-    #[track_caller]
-    pub fn require_packages(&self, packages: &str) {
-        let is_installed = self.try_run(&format!("dpkg --status {packages}")).succeeded();
-        assert!(is_installed, "install the Debian packages {packages}");
-    }
-
     /// Makes the daemons that start from now on use the QEMU of another Debian release.
     pub fn use_qemu_of(&self, release: &str) {
         Shell::host().run(&format!("tests/lab/with-qemu {release} qemu-system-x86_64 --version"));

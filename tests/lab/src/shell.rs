@@ -100,6 +100,13 @@ impl Shell {
         self.run(script).assert_matches(r"^test result: ok\. [1-9]");
     }
 
+    /// Fails unless these Debian packages are installed. `.ci/install` has only what CI needs.
+    #[track_caller]
+    pub fn require_packages(&self, packages: &str) {
+        let is_installed = self.try_run(&format!("dpkg --status {packages}")).succeeded();
+        assert!(is_installed, "install the Debian packages {packages}");
+    }
+
     /// Creates or replaces a file, ending it with a newline.
     #[track_caller]
     pub fn write(&self, path: &str, text: &str) {

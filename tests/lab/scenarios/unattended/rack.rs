@@ -27,10 +27,10 @@ pub(super) struct Rack {
 
 impl Rack {
     pub(super) fn build() -> Self {
+        // In the background, a missing program would only show as missing notifications.
+        Shell::host().require_packages("socat");
         let image = Shell::host().run(&format!("tests/lab/debian {PACKAGES}"));
         let network = Network::create();
-        // In the background, a missing program would only show as missing notifications.
-        network.run("type socat");
         let receiver = tempfile::tempdir().expect("a directory");
         let path = receiver.path().display();
         network.write(&format!("{path}/receiver"), RECEIVER);
