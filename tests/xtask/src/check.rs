@@ -47,16 +47,17 @@ pub(crate) enum Step {
     Package,
 }
 
-/// These steps have no timeouts, so they run at idle priority alongside the tests.
+/// These steps have no timeouts, so they run at idle priority alongside the build and the tests.
+/// The proof comes last, because it needs the build.
 const BACKGROUND_STEPS: [Step; 5] =
-    [Step::LabImages, Step::Proof, Step::Web, Step::Clippy, Step::Docs];
+    [Step::LabImages, Step::Web, Step::Clippy, Step::Docs, Step::Proof];
 
 /// Runs all steps in the order of their declaration, except those of [`BACKGROUND_STEPS`].
 pub(crate) fn run_all() -> Result<()> {
     let foreground = Step::value_variants().iter().filter(|step| !BACKGROUND_STEPS.contains(step));
-    let (builds, tests): (Vec<Step>, Vec<Step>) =
-        foreground.partition(|step| **step <= Step::Build);
-    run_steps(&builds)?;
+    // These take seconds, and their failure should not have to wait for the background.
+    let (lints, tests): (Vec<Step>, Vec<Step>) = foreground.partition(|step| **step < Step::Demo);
+    run_steps(&lints)?;
 
     let log_path = target_dir().join("check-background.log");
     let log = File::create(&log_path)?;
