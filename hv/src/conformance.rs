@@ -39,8 +39,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// Shutdown timeout for a cooperative guest. It only expires if a test fails.
 const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Shutdown timeout for a guest that ignores the request: enough to deliver it, but still short.
-const SHORT_STOP_TIMEOUT: Duration = Duration::from_millis(400);
+/// Shutdown timeout for a guest that ignores the request. The hypervisor queries the guest before
+/// it sends the request, so a timeout shorter than that query kills the guest without asking.
+const SHORT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Test fixture that provides a hypervisor and guests for it.
 pub trait Fixture: Send {
