@@ -55,9 +55,9 @@ const BACKGROUND_STEPS: [Step; 5] =
 /// Runs all steps in the order of their declaration, except those of [`BACKGROUND_STEPS`].
 pub(crate) fn run_all() -> Result<()> {
     let foreground = Step::value_variants().iter().filter(|step| !BACKGROUND_STEPS.contains(step));
-    // These take seconds, and their failure should not have to wait for the background.
-    let (lints, tests): (Vec<Step>, Vec<Step>) = foreground.partition(|step| **step < Step::Demo);
-    run_steps(&lints)?;
+    // The failure of a quick step should not have to wait for the background.
+    let (quick, slow): (Vec<Step>, Vec<Step>) = foreground.partition(|step| **step < Step::Demo);
+    run_steps(&quick)?;
 
     let log_path = target_dir().join("check-background.log");
     let log = File::create(&log_path)?;
@@ -69,7 +69,7 @@ pub(crate) fn run_all() -> Result<()> {
         .stderr(log)
         .spawn()
         .context("cannot start chrt")?;
-    let outcome = run_steps(&tests);
+    let outcome = run_steps(&slow);
     let status = background.wait()?;
     // Return a foreground failure first, so that it is the last thing in the output.
     outcome?;
