@@ -14,8 +14,47 @@ use crate::node::{Request, state_dir};
 use crate::ssh::Nodes;
 use crate::{cluster, ganeti};
 
+/// The instances that prevent a commit, sorted by name. None is in both lists.
+#[derive(Default)]
+struct PendingInstances {
+    with_ganeti: Vec<InstanceName>,
+    in_handover: Vec<InstanceName>,
+}
+
+impl PendingInstances {
+    fn of(inventory: &ClusterInventory) -> Self {
+        let mut pending = Self::default();
+        let Some(adoption) = &inventory.adoption else { return pending };
+        for instance in &inventory.instances {
+            if adoption.in_handover.contains(&instance.uuid) {
+                pending.in_handover.push(instance.name.clone());
+            } else if adoption.with_ganeti.contains(&instance.uuid) {
+                pending.with_ganeti.push(instance.name.clone());
+            }
+        }
+        pending.with_ganeti.sort();
+        pending.in_handover.sort();
+        pending
+    }
+
+    fn check_is_empty(&self) -> Result<(), CommandError> {
+        if !self.in_handover.is_empty() {
+            let names = join_names(&self.in_handover);
+            let text = format!("the handover of these instances has not finished: {names}");
+            return Err(CommandError::failure(text).hint("`gantry adopt start` finishes it"));
+        }
+        if !self.with_ganeti.is_empty() {
+            let names = join_names(&self.with_ganeti);
+            let text = format!("these instances are still with Ganeti: {names}");
+            let hint = "`gantry adopt start` moves them, or says why they need a restart";
+            return Err(CommandError::failure(text).hint(hint));
+        }
+        Ok(())
+    }
+}
+
 pub(crate) async fn show_status(ctx: &mut Context<'_>) -> Result<(), CommandError> {
-    let mut with_ganeti = Vec::new();
+    let mut pending = PendingInstances::default();
     let phase = match journal::read_stage()? {
         Some(Stage::Silencing | Stage::Forming { .. }) => Some(AdoptionPhase::Importing),
         Some(Stage::Releasing(_)) => Some(AdoptionPhase::HandedBack),
@@ -27,11 +66,11 @@ pub(crate) async fn show_status(ctx: &mut Context<'_>) -> Result<(), CommandErro
         None if !state_dir().has_node() => None,
         Some(Stage::Opened) | None => {
             let inventory = cluster::query(ctx).await?;
-            with_ganeti = list_with_ganeti(&inventory);
+            pending = PendingInstances::of(&inventory);
             cluster::phase_of(&inventory)
         }
     };
-    ctx.set_document(json!({ "phase": phase, "with_ganeti": with_ganeti }));
+    set_document(ctx, phase, &pending);
     ctx.print_line(match phase {
         None if was_adopted()? => "The adoption is committed.",
         None => "No adoption is under way.",
@@ -47,27 +86,43 @@ pub(crate) async fn show_status(ctx: &mut Context<'_>) -> Result<(), CommandErro
             "The hand-back has not finished. `gantry adopt hand-back` continues it."
         }
     })?;
-    if phase == Some(AdoptionPhase::Trial) && !with_ganeti.is_empty() {
-        ctx.print_line(
+    if phase == Some(AdoptionPhase::Trial) {
+        print_instances(
+            ctx,
+            "The handover of these instances has not finished, so their guests may be paused. If \
+             it has failed, run `gantry adopt start` or `gantry adopt hand-back`:",
+            &pending.in_handover,
+        )?;
+        print_instances(
+            ctx,
             "These instances are still with Ganeti. `gantry adopt start` tries to move them \
              again, and `gantry instance reboot NAME` restarts one:",
+            &pending.with_ganeti,
         )?;
-        with_ganeti.iter().try_for_each(|name| ctx.print_line(&format!("  {name}")))?;
     }
     Ok(())
 }
 
-fn was_adopted() -> Result<bool, AdoptError> {
-    Ok(ganeti::is_silenced() && journal::read_serial()?.is_some())
+fn set_document(ctx: &mut Context<'_>, phase: Option<AdoptionPhase>, pending: &PendingInstances) {
+    let PendingInstances { with_ganeti, in_handover } = pending;
+    ctx.set_document(
+        json!({ "phase": phase, "with_ganeti": with_ganeti, "in_handover": in_handover }),
+    );
 }
 
-fn list_with_ganeti(inventory: &ClusterInventory) -> Vec<InstanceName> {
-    let Some(adoption) = &inventory.adoption else { return Vec::new() };
-    let instances =
-        inventory.instances.iter().filter(|known| adoption.with_ganeti.contains(&known.uuid));
-    let mut names: Vec<InstanceName> = instances.map(|instance| instance.name.clone()).collect();
-    names.sort();
-    names
+fn print_instances(
+    ctx: &mut Context<'_>,
+    heading: &str,
+    names: &[InstanceName],
+) -> Result<(), CommandError> {
+    if !names.is_empty() {
+        ctx.print_line(heading)?;
+    }
+    names.iter().try_for_each(|name| ctx.print_line(&format!("  {name}")))
+}
+
+fn was_adopted() -> Result<bool, AdoptError> {
+    Ok(ganeti::is_silenced() && journal::read_serial()?.is_some())
 }
 
 pub(crate) fn list_online_nodes(inventory: &ClusterInventory) -> Vec<NodeName> {
@@ -85,14 +140,8 @@ pub(crate) async fn commit(ctx: &mut Context<'_>, force: bool) -> Result<(), Com
     if inventory.adoption.is_none() && !(ganeti::has_config() && ganeti::is_silenced()) {
         return no_adoption();
     }
-    let with_ganeti = list_with_ganeti(&inventory);
-    if !with_ganeti.is_empty() {
-        let error = CommandError::failure(format!(
-            "these instances are still with Ganeti: {}",
-            join_names(&with_ganeti)
-        ));
-        return Err(error.hint("`gantry adopt start` moves them, or says why they need a restart"));
-    }
+    let pending = PendingInstances::of(&inventory);
+    pending.check_is_empty()?;
     if inventory.adoption.is_some() {
         if !force {
             let question = "After this, the cluster cannot be handed back to Ganeti. Continue?";
@@ -104,7 +153,7 @@ pub(crate) async fn commit(ctx: &mut Context<'_>, force: bool) -> Result<(), Com
     if let Err(error) = retire_configs(&inventory).await {
         ctx.warn(&format!("Warning: Ganeti's outdated config.data is still in place: {error}"))?;
     }
-    ctx.set_document(json!({ "phase": null, "with_ganeti": [] }));
+    set_document(ctx, None, &pending);
     ctx.print_line("The adoption is committed. To replace Ganeti, install gantry-ganeti-commands.")
 }
 

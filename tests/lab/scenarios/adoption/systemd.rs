@@ -147,7 +147,8 @@ fn a_hand_back_that_has_failed_after_its_switchover_prevents_the_commit() {
     // This rename is the switchover, and would have been the daemon's next action.
     lab2.run("record=$(find /var/lib/gantry -name '*.staged'); mv $record ${record%.staged}");
     lab1.wait_for("gantry node modify -f --offline no lab2", "");
-    lab1.assert_fails("gantry adopt commit --force", "web1");
+    lab1.run("gantry adopt status").assert_matches("may be paused.*\n  web1");
+    lab1.assert_fails("gantry adopt commit --force", "handover.*has not finished: web1");
     let migrate = "gantry instance migrate -f --non-live -n lab3 web1";
     lab1.assert_fails(migrate, "handover.*did not finish");
 
