@@ -19,10 +19,20 @@ pub enum HandedOver {
 
 /// The handover of guests during the adoption of a Ganeti cluster.
 pub trait Handover: Send + Sync {
+    /// Completes or undoes a handover that was interrupted, so that at most one process is left
+    /// and executes the guest. Returns whose it is, or `None` if the guest has ended.
+    ///
+    /// # Errors
+    /// Fails if a process that may have the guest does not answer, or has another epoch.
+    fn finish_handover<'a>(
+        &'a self,
+        configured: &'a GuestSpec,
+    ) -> BoxFuture<'a, Result<Option<GuestOwner>, HvError>>;
+
     /// Gives the guest to `owner`. It keeps its epoch, which must be that of `configured`, and the
     /// settings that it runs with. `disks` are the devices of the disks in `configured`.
     ///
-    /// It first completes or undoes a handover that was interrupted, so it can be repeated.
+    /// It begins with [`Self::finish_handover`], so it can be repeated.
     ///
     /// # Errors
     /// Fails if the migration does. The guest then continues with its old owner.

@@ -208,6 +208,18 @@ impl WithGanetiGuests {
 
 /// For hypervisors without a handover of their own.
 impl Handover for WithGanetiGuests {
+    fn finish_handover<'a>(
+        &'a self,
+        configured: &'a GuestSpec,
+    ) -> BoxFuture<'a, Result<Option<GuestOwner>, HvError>> {
+        Box::pin(async move {
+            if self.query_ganeti(configured.instance).await?.is_some() {
+                return Ok(Some(GuestOwner::Ganeti));
+            }
+            Ok(self.own.query(configured.instance).await?.map(|_| GuestOwner::Gantry))
+        })
+    }
+
     fn hand_over<'a>(
         &'a self,
         configured: &'a GuestSpec,

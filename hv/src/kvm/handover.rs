@@ -65,6 +65,13 @@ impl Configured<'_> {
 }
 
 impl Handover for KvmHypervisor {
+    fn finish_handover<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+    ) -> BoxFuture<'a, Result<Option<GuestOwner>, HvError>> {
+        Box::pin(self.settle(spec))
+    }
+
     fn hand_over<'a>(
         &'a self,
         spec: &'a GuestSpec,

@@ -216,6 +216,21 @@ async fn a_guest_that_was_sent_but_not_resumed_can_stay_with_ganeti() {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
+async fn finishing_a_handover_leaves_the_guest_where_it_last_ran() {
+    for (progress, owner) in [
+        (Progress::Accepted, GuestOwner::Ganeti),
+        (Progress::Sent, GuestOwner::Ganeti),
+        (Progress::Resumed, GuestOwner::Gantry),
+    ] {
+        let mut node = Node::new("").await;
+        node.crash_when(progress).await;
+        assert_eq!(node.kvm.finish_handover(&node.spec).await.unwrap(), Some(owner));
+        node.assert_runs_only_with(owner).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
 async fn outdated_memory_is_never_resumed() {
     let mut node = Node::new("").await;
     node.crash_when(Progress::Resumed).await;
