@@ -154,8 +154,10 @@ impl WithGanetiGuests {
             self.stop_ganeti(&guest, Duration::ZERO.into()).await?;
             stopped
         } else {
+            // If the stop is canceled, only our process shows that the guest awaits its resume.
+            let stopped = self.stop_ganeti(&guest, timeout).await?;
             self.own.kill(instance).await?;
-            self.stop_ganeti(&guest, timeout).await?
+            stopped
         };
         self.host.forget(&guest).await?;
         Ok(stopped)

@@ -10,7 +10,8 @@ use gantry_hv::conformance::Fixture;
 use gantry_hv::ganeti::{GanetiHost, WithGanetiGuests};
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor, QmpClient, RunDir};
 use gantry_hv::{
-    Device, DirectSwitchover, HandedOver, Handover, HvError, Hypervisor, LiveMigration,
+    DeadlineHandle, Device, DirectSwitchover, HandedOver, Handover, HvError, Hypervisor,
+    LiveMigration,
 };
 use gantry_model::config::GuestSpec;
 use gantry_model::config::adoption::GuestOwner;
@@ -227,6 +228,20 @@ async fn finishing_a_handover_leaves_the_guest_where_it_last_ran() {
         assert_eq!(node.kvm.finish_handover(&node.spec).await.unwrap(), Some(owner));
         node.assert_runs_only_with(owner).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn a_guest_that_its_handover_has_paused_resumes_after_a_canceled_stop() {
+    let mut node = Node::new("").await;
+    node.crash_when(Progress::Accepted).await;
+    node.ask_source("stop", None).await;
+    let both = WithGanetiGuests::new(node.kvm.clone(), node.host.clone());
+    let handle = DeadlineHandle::default();
+    handle.cancel();
+    both.stop(node.spec.instance, handle.deadline()).await.unwrap_err();
+    node.kvm.finish_handover(&node.spec).await.unwrap();
+    node.assert_runs_only_with(GuestOwner::Ganeti).await;
 }
 
 #[tokio::test]
