@@ -87,6 +87,11 @@ impl WithGanetiGuests {
         Ok(self.report(self.read_record(instance)?.as_slice()).await?.pop())
     }
 
+    /// Whether our process has the guest. An interrupted handover may have left Ganeti's beside it.
+    async fn is_with_gantry(&self, instance: InstanceUuid) -> Result<bool, HvError> {
+        Ok(self.own.query(instance).await?.is_some_and(|own| !is_idle(&own)))
+    }
+
     async fn is_alive(&self, guest: &GanetiGuest) -> Result<bool, HvError> {
         Ok(!self.report(std::slice::from_ref(guest)).await?.is_empty())
     }
@@ -149,7 +154,7 @@ impl WithGanetiGuests {
             return self.own.stop(instance, timeout).await;
         };
         // An interrupted handover leaves two processes, of which one executes.
-        let stopped = if self.own.query(instance).await?.is_some_and(|own| !is_idle(&own)) {
+        let stopped = if self.is_with_gantry(instance).await? {
             let stopped = self.own.stop(instance, timeout).await?;
             self.stop_ganeti(&guest, Duration::ZERO.into()).await?;
             stopped
@@ -248,8 +253,9 @@ impl SerialConsole for WithGanetiGuests {
         instance: InstanceUuid,
     ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>> {
         Box::pin(async move {
-            let Some(guest) = self.query_ganeti(instance).await? else {
-                return self.own.console(instance).await;
+            let guest = match self.query_ganeti(instance).await? {
+                Some(guest) if !self.is_with_gantry(instance).await? => guest,
+                _ => return self.own.console(instance).await,
             };
             match UnixStream::connect(self.host.serial_socket(&guest.name)).await {
                 Ok(stream) => Ok(Box::new(stream) as Box<dyn ConsoleStream>),

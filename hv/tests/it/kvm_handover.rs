@@ -246,6 +246,16 @@ async fn a_guest_that_its_handover_has_paused_resumes_after_a_canceled_stop() {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
+async fn the_console_is_ours_once_the_guest_has_resumed_here() {
+    let mut node = Node::new("").await;
+    node.crash_when(Progress::Resumed).await;
+    // Ganeti's QEMU has no console in these tests.
+    let both = WithGanetiGuests::new(node.kvm.clone(), node.host.clone());
+    assert!(both.capabilities().console.unwrap().console(node.spec.instance).await.is_ok());
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
 async fn outdated_memory_is_never_resumed() {
     let mut node = Node::new("").await;
     node.crash_when(Progress::Resumed).await;
