@@ -6,11 +6,10 @@ use gantry_model::config::{GuestSpec, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::jobs::steps::{PlanRecord, Step, StepAction};
+use gantry_model::jobs::steps::{PlanRecord, Step, StepAction, StepRecord};
 use gantry_model::opcodes::OpCode;
-use gantry_model::rpc::calls::InstanceChangeOwner;
+use gantry_model::rpc::calls::{HandoverAnswer, InstanceChangeOwner};
 use gantry_model::rpc::facts::Facts;
-use gantry_model::rpc::report::GuestState;
 
 use crate::steps::guest;
 use crate::{planned_steps, wrong_state};
@@ -67,7 +66,7 @@ fn check_guests_are_ours(op: &OpCode, state: &ClusterState) -> Result<(), Fault>
     Ok(())
 }
 
-/// Refuses an opcode that would mistake the guest of a failed hand-back for one that has ended.
+/// Refuses an opcode that would rely on the report of a guest whose handover has failed.
 pub(crate) fn check_facts(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
     let is_allowed = matches!(
         op,
@@ -82,10 +81,10 @@ pub(crate) fn check_facts(op: &OpCode, state: &ClusterState, facts: &Facts) -> R
     }
     for name in op.clone().referenced_names().instances {
         let instance = state.instance_by_name(name);
-        if instance.is_some_and(|instance| is_in_hand_back(state, facts, instance)) {
+        if instance.is_some_and(|instance| has_unfinished_handover(state, facts, instance)) {
             return Err(wrong_state(format!(
-                "instance {name} is paused because its hand-back has failed; first resume it \
-                 with `gantry instance startup {name}`"
+                "the handover of instance {name} did not finish, so it may be paused; first resume \
+                 it with `gantry instance startup {name}`"
             )));
         }
     }
@@ -115,23 +114,34 @@ pub(crate) fn require_trial(state: &ClusterState) -> Result<(), Fault> {
     }
 }
 
-/// Whether the guest was sent to a QEMU of Ganeti on its own node. A migration to another node
-/// would have left a record or a newer epoch.
-pub(crate) fn is_in_hand_back(state: &ClusterState, facts: &Facts, instance: &Instance) -> bool {
+/// Whether a failed handover has left a process of the guest. Its report then proves nothing:
+/// Ganeti's QEMU counts as running even while it is paused, and ours as ended once it has sent.
+pub(crate) fn has_unfinished_handover(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> bool {
     let Some(Some(report)) = facts.answer(instance.primary, &guest::typed_guest_query(instance))
     else {
         return false;
     };
-    state.adoption.is_some()
-        && report.state == GuestState::Moved
+    state.is_in_handover(instance.uuid)
+        && !report.state.is_off()
         && report.epoch == instance.run_epoch
-        && instance.open_migration.is_none()
 }
 
-/// Lets a guest for which [`is_in_hand_back`] holds continue in our QEMU.
-pub(crate) fn undo_hand_back_step(spec: GuestSpec, node: NodeUuid) -> Step {
-    let name = format!("undo the hand-back of instance {}", spec.name);
-    Step::new(name, StepAction::call(node, InstanceChangeOwner { spec, owner: GuestOwner::Gantry }))
+/// Lets a guest for which [`has_unfinished_handover`] holds continue in the process that has it.
+pub(crate) fn finish_handover_step(spec: GuestSpec, node: NodeUuid) -> Step {
+    let name = format!("finish the handover of instance {}", spec.name);
+    Step::new(name, StepAction::call(node, InstanceChangeOwner { spec, owner: None }))
+}
+
+/// Who has the guest after [`finish_handover_step`]. `None` if nobody has, or the step has not run.
+pub(crate) fn find_owner(done: &[StepRecord]) -> Option<GuestOwner> {
+    match done.iter().find_map(StepRecord::answer::<InstanceChangeOwner>)? {
+        HandoverAnswer::Found(owner) => *owner,
+        HandoverAnswer::NeedsRestart(_) => None,
+    }
 }
 
 pub(crate) fn owner_step(instance: InstanceUuid, owner: GuestOwner) -> Step {

@@ -77,7 +77,7 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
         reboot().into(),
         InstanceAccept { spec: spec(2), from: NODE, with_disks: false, direct_switchover: true }
             .into(),
-        InstanceChangeOwner { spec: spec(1), owner: GuestOwner::Gantry }.into(),
+        InstanceChangeOwner { spec: spec(1), owner: Some(GuestOwner::Gantry) }.into(),
         InstanceDiscard { instance: WEB1, hypervisor, epoch: RunEpoch(2), disks: Vec::new() }
             .into(),
         migrate().into(),

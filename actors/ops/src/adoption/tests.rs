@@ -1,12 +1,15 @@
 //! Tests of what a cluster does and refuses during an adoption.
 
+use gantry_engine::jobs::NextStep;
 use gantry_model::config::adoption::AdoptionChange;
 use gantry_model::config::adoption::GuestOwner::{self, Ganeti, Gantry};
 use gantry_model::config::disks::PORT_FIRST;
 use gantry_model::config::machine::Board;
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::jobs::steps::StepAction;
+use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::{OpCode, RebootType};
+use gantry_model::rpc::calls::{CallWithAnswer, HandoverAnswer, InstanceChangeOwner};
 use gantry_model::rpc::report::GuestState;
 use serde_json::json;
 
@@ -25,7 +28,7 @@ fn is_with_ganeti(fixture: &Fixture) -> bool {
 }
 
 fn with_failed_hand_back() -> Fixture {
-    let mut fixture = on_trial(Gantry);
+    let mut fixture = with_unanswered_handover(Gantry, Ganeti);
     let uuid = fixture.instance().uuid;
     fixture.nodes.guests.get_mut(&uuid).expect("it runs").state = GuestState::Moved;
     fixture
@@ -44,6 +47,27 @@ fn with_unanswered_handover(from: GuestOwner, to: GuestOwner) -> Fixture {
         }
     }
     fixture
+}
+
+fn startup() -> OpCode {
+    op("INSTANCE_STARTUP", json!({ "instance_name": "web1" }))
+}
+
+/// Runs a start whose node finds the guest with `owner`, although it has reported it as running.
+fn start_after_unanswered_handover(owner: Option<GuestOwner>) -> (Fixture, Result<(), Fault>) {
+    let mut fixture = with_unanswered_handover(Gantry, Ganeti);
+    let op = startup();
+    let plan = fixture.check(&op).expect("it is allowed");
+    let mut journal = Vec::new();
+    loop {
+        let step = match crate::next(&op, &plan, &journal) {
+            Ok(NextStep::Step(step)) => *step,
+            end => return (fixture, end.map(drop)),
+        };
+        fixture.execute(&step.action).expect("the step succeeds");
+        let outcome = InstanceChangeOwner::outcome(HandoverAnswer::Found(owner));
+        journal.push(StepRecord { step, result: Some(StepResult::Done(outcome)), undone: None });
+    }
 }
 
 #[test]
@@ -67,11 +91,33 @@ fn a_handover_in_either_direction_finishes_an_unanswered_one() {
 
 #[test]
 fn a_guest_is_ours_again_once_a_start_has_undone_its_hand_back() {
-    let mut fixture = with_unanswered_handover(Gantry, Ganeti);
-    let uuid = fixture.instance().uuid;
-    fixture.nodes.guests.get_mut(&uuid).expect("it runs").state = GuestState::Moved;
-    fixture.run(op("INSTANCE_STARTUP", json!({ "instance_name": "web1" })));
+    let mut fixture = with_failed_hand_back();
+    fixture.run(startup());
     change(&mut fixture, AdoptionChange::Commit).unwrap();
+}
+
+#[test]
+fn a_start_records_the_owner_that_the_node_has_found() {
+    let (fixture, result) = start_after_unanswered_handover(Some(Ganeti));
+    result.unwrap();
+    assert!(is_with_ganeti(&fixture));
+    assert!(!fixture.state.is_in_handover(fixture.instance().uuid));
+}
+
+#[test]
+fn a_start_fails_if_the_guest_has_ended_during_its_handover() {
+    let (fixture, result) = start_after_unanswered_handover(None);
+    assert!(result.unwrap_err().message.contains("has ended during its handover"));
+    assert!(!is_with_ganeti(&fixture));
+}
+
+#[test]
+fn a_guest_that_may_be_paused_in_ganetis_qemu_is_not_asked_to_shut_down() {
+    let ops: [OpCode; 2] = [reboot(RebootType::Hard).into(), failover().into()];
+    for op in ops {
+        let (_, text) = with_unanswered_handover(Ganeti, Gantry).check_error(op);
+        assert!(text.contains("first resume it"), "{text}");
+    }
 }
 
 #[test]
@@ -117,7 +163,7 @@ fn a_start_does_not_reboot_the_guest_of_an_interrupted_hand_back() {
     let mut fixture = with_failed_hand_back();
     let uuid = fixture.instance().uuid;
     let epoch = fixture.instance().run_epoch;
-    fixture.run(op("INSTANCE_STARTUP", json!({ "instance_name": "web1" })));
+    fixture.run(startup());
     assert_eq!(fixture.nodes.guests[&uuid].epoch, epoch);
 }
 
@@ -132,16 +178,18 @@ fn the_guest_of_an_interrupted_hand_back_does_not_count_as_stopped() {
     ];
     for op in ops {
         let (_, text) = with_failed_hand_back().check_error(op);
-        assert!(text.contains("its hand-back has failed"), "{text}");
+        assert!(text.contains("did not finish"), "{text}");
     }
 }
 
 #[test]
-fn a_shutdown_first_resumes_the_guest_of_an_interrupted_hand_back() {
+fn a_shutdown_first_resumes_the_guest_of_an_interrupted_handover() {
     for (timeout, resumes) in [(120, true), (0, false)] {
         let op = op("INSTANCE_SHUTDOWN", json!({ "instance_name": "web1", "timeout": timeout }));
-        let steps = with_failed_hand_back().step_names(op);
-        assert_eq!(steps[0].contains("undo the hand-back"), resumes);
+        for fixture in [with_failed_hand_back(), with_unanswered_handover(Ganeti, Gantry)] {
+            let steps = fixture.step_names(op.clone());
+            assert_eq!(steps[0].contains("finish the handover"), resumes);
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceHandOver;
-use gantry_model::rpc::calls::InstanceChangeOwner;
+use gantry_model::rpc::calls::{HandoverAnswer, InstanceChangeOwner};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,8 @@ impl LogicalUnit for InstanceHandOver {
             }
             Some(_) => {
                 steps.push(begin_step(instance));
-                let action = StepAction::call(node.uuid, InstanceChangeOwner { spec, owner });
+                let change = InstanceChangeOwner { spec, owner: Some(owner) };
+                let action = StepAction::call(node.uuid, change);
                 steps.push(Step::new(format!("hand instance {name} over to {owner}"), action));
             }
             None => {}
@@ -92,7 +93,10 @@ fn begin_step(instance: &Instance) -> Step {
 }
 
 fn find_restart_reason(done: &[StepRecord]) -> Option<&String> {
-    done.iter().find_map(StepRecord::answer::<InstanceChangeOwner>)
+    match done.iter().find_map(StepRecord::answer::<InstanceChangeOwner>)? {
+        HandoverAnswer::NeedsRestart(reason) => Some(reason),
+        HandoverAnswer::Found(_) => None,
+    }
 }
 
 /// Refuses disks with a problem that only Gantry's configuration knows. Ganeti would use them.

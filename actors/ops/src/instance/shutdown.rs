@@ -27,7 +27,7 @@ pub struct Plan {
     strays: Vec<StrayGuest>,
     /// Whether the guest may be one that Ganeti has started.
     is_with_ganeti: bool,
-    /// The step that resumes the guest of a failed hand-back, so that it can shut down cleanly.
+    /// The step that resumes the guest of a failed handover, so that it can shut down cleanly.
     resume: Option<Step>,
 }
 
@@ -68,9 +68,9 @@ impl LogicalUnit for InstanceShutdown {
         let strays = guest::find_stray_guests(state, facts, instance);
         let is_with_ganeti = state.is_with_ganeti(instance.uuid);
         let mut resume = None;
-        if self.timeout.0 > Millis(0) && adoption::is_in_hand_back(state, facts, instance) {
+        if self.timeout.0 > Millis(0) && adoption::has_unfinished_handover(state, facts, instance) {
             let spec = guest::spec(state, instance, instance.run_epoch)?;
-            let step = adoption::undo_hand_back_step(spec, instance.primary);
+            let step = adoption::finish_handover_step(spec, instance.primary);
             resume = Some(step.with_failure_hint("--timeout=0 kills the paused guest instead"));
         }
         Ok(Plan { instance: instance.as_ref().clone(), offline, strays, is_with_ganeti, resume })

@@ -32,6 +32,8 @@ pub struct Plan {
     serial: Serial,
     /// Whether the guest is already running, so that at most the admin state has to be set.
     is_running: bool,
+    /// Whether a failed handover has left the guest, which may be paused or may have ended.
+    finishes_handover: bool,
     /// The steps that let the running guest execute, if it does not.
     resume: Vec<Step>,
     /// Whether the previous guest has exited on its own and has not been cleaned up.
@@ -63,6 +65,7 @@ impl Plan {
             node: node.clone(),
             serial: instance.serial,
             is_running: false,
+            finishes_handover: false,
             resume: Vec::new(),
             has_exited: false,
             is_up: instance.admin_state == AdminState::Up,
@@ -76,16 +79,27 @@ impl Plan {
             growths: PendingGrowths::default(),
         }
     }
+
+    /// Returns the steps that make a guest execute which exists already.
+    fn running_guest_steps(&self, done: &[StepRecord]) -> Vec<Step> {
+        if !self.finishes_handover {
+            return self.resume.clone();
+        }
+        let owner = adoption::find_owner(done);
+        let mut steps = vec![
+            adoption::finish_handover_step(self.spec.clone(), self.node.uuid),
+            adoption::owner_step(self.spec.instance, owner.unwrap_or(GuestOwner::Gantry)),
+        ];
+        if owner == Some(GuestOwner::Gantry) {
+            steps.extend(self.resume.clone());
+        }
+        steps
+    }
 }
 
 /// Returns the steps that let an existing guest execute, if it does not.
 fn resume_steps(spec: &GuestSpec, node: &Node, state: GuestState) -> Vec<Step> {
     match state {
-        // Any other guest that has moved counts as ended.
-        GuestState::Moved => vec![
-            adoption::undo_hand_back_step(spec.clone(), node.uuid),
-            adoption::owner_step(spec.instance, GuestOwner::Gantry),
-        ],
         // A live move has brought the guest here, and has failed to resume it.
         GuestState::Arriving => {
             let resume = InstanceResume {
@@ -159,8 +173,8 @@ impl LogicalUnit for InstanceStartup {
         let node = guest::primary(state, instance)?;
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let report = guest::reported_guest(facts, instance, node)?;
-        let has_exited = report.is_some_and(|report| report.state.has_ended())
-            && !adoption::is_in_hand_back(state, facts, instance);
+        let is_in_handover = adoption::has_unfinished_handover(state, facts, instance);
+        let has_exited = report.is_some_and(|report| report.state.has_ended()) && !is_in_handover;
         let is_running = match report {
             Some(_) if has_exited => false,
             Some(report) if report.epoch == instance.run_epoch => true,
@@ -187,6 +201,7 @@ impl LogicalUnit for InstanceStartup {
                 && guest::is_memory_reservable(state, facts, instance, &spec),
             memory_limit: guest::limit_for_parallel_start(state, facts, instance, &spec)
                 .filter(|_| will_be_up),
+            finishes_handover: is_in_handover && !self.startup_paused,
             resume: report
                 .filter(|_| is_running && !self.startup_paused)
                 .map(|report| resume_steps(&spec, node, report.state))
@@ -234,7 +249,7 @@ impl LogicalUnit for InstanceStartup {
         if plan.is_running {
             let up = InstanceChange::AdminState(AdminState::Up);
             let mark = (remember && !plan.is_up).then(|| change(up, "mark instance as up"));
-            return mark.into_iter().chain(plan.resume.clone()).collect();
+            return mark.into_iter().chain(plan.running_guest_steps(done)).collect();
         }
         let start = InstanceChange::Start { epoch: plan.spec.epoch, remember };
         let mut steps = plan.leftovers.clone();
@@ -269,6 +284,18 @@ impl LogicalUnit for InstanceStartup {
         }
         steps.push(guest::start_step(&plan.spec, &plan.node, self.startup_paused));
         steps
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<(), Fault> {
+        if plan.finishes_handover && adoption::find_owner(done).is_none() {
+            let name = &plan.spec.name;
+            let text = format!(
+                "the guest of instance {name} has ended during its handover; `gantry instance \
+                 startup {name}` now boots it"
+            );
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        Ok(())
     }
 }
 

@@ -11,6 +11,10 @@ const STAGE: &str = "/var/lib/gantry-adoption/stage";
 /// The arguments exclude the zombie that QEMU leaves for a while when it daemonizes.
 const COUNT_QEMUS: &str = "pgrep -cf '^[^ ]*qemu.* -name web1'";
 
+/// The rename that would have been the daemon's next action in [`cluster_with_failed_hand_back`].
+const SWITCH_OVER: &str =
+    "record=$(find /var/lib/gantry -name '*.staged'); mv $record ${record%.staged}";
+
 /// Creates a cluster with `web1` on lab2. Without its boot sector, it would not survive a restart.
 fn cluster<const N: usize>(version: GanetiVersion, options: &str) -> GanetiCluster<N> {
     let cluster = GanetiCluster::create(version);
@@ -141,11 +145,24 @@ fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
 
 #[test]
 #[ignore = "needs the lab"]
+fn a_start_resumes_a_guest_whose_hand_back_has_failed_after_its_switchover() {
+    let cluster = cluster_with_failed_hand_back();
+    let [lab1, lab2, _] = &cluster.nodes;
+    lab2.run(SWITCH_OVER);
+    lab1.wait_for("gantry node modify -f --offline no lab2", "");
+    lab1.assert_fails("gantry instance reboot web1", "first resume it");
+    lab1.run("gantry instance startup web1");
+    assert_writes_under_ganeti(lab2, "web1");
+    lab2.run(COUNT_QEMUS).assert_is("1");
+    lab1.run("gantry adopt status").assert_matches("still with Ganeti.*\n  web1");
+}
+
+#[test]
+#[ignore = "needs the lab"]
 fn a_hand_back_that_has_failed_after_its_switchover_prevents_the_commit() {
     let cluster = cluster_with_failed_hand_back();
     let [lab1, lab2, _] = &cluster.nodes;
-    // This rename is the switchover, and would have been the daemon's next action.
-    lab2.run("record=$(find /var/lib/gantry -name '*.staged'); mv $record ${record%.staged}");
+    lab2.run(SWITCH_OVER);
     lab1.wait_for("gantry node modify -f --offline no lab2", "");
     lab1.run("gantry adopt status").assert_matches("may be paused.*\n  web1");
     lab1.assert_fails("gantry adopt commit --force", "handover.*has not finished: web1");

@@ -63,14 +63,25 @@ pub struct InstanceAccept {
     pub direct_switchover: bool,
 }
 
-/// Moves a running guest between Ganeti's hypervisor process and Gantry's, on its node. Succeeds if
-/// there is no guest. Answers with a reason if the guest can only change its owner by a restart.
+/// Moves a running guest between Ganeti's hypervisor process and Gantry's, on its node. It first
+/// completes or undoes a handover that was interrupted. Succeeds if there is no guest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceChangeOwner {
     /// The configured guest, with the epoch that is running.
     pub spec: GuestSpec,
-    pub owner: GuestOwner,
+    /// `None` moves nothing: the guest continues in the process that has it.
+    pub owner: Option<GuestOwner>,
+}
+
+/// The answer to an [`InstanceChangeOwner`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub enum HandoverAnswer {
+    /// The guest can only change its owner by a restart, for this reason.
+    NeedsRestart(String),
+    /// Who has a guest that the call has not tried to move. `None` if it has ended.
+    Found(Option<GuestOwner>),
 }
 
 /// Removes an incoming guest unless it may have executed. Success proves that the guest of this

@@ -39,7 +39,7 @@ use gantry_wire::ActorPath;
 pub use hooks::NodeRunHooks;
 pub use images::{ImageAction, ImageAnswer, NodeImage};
 pub use instance::{
-    Hotplug, InstanceAccept, InstanceChangeOwner, InstanceDiscard, InstanceHotplug,
+    HandoverAnswer, Hotplug, InstanceAccept, InstanceChangeOwner, InstanceDiscard, InstanceHotplug,
     InstanceMigrate, InstanceReboot, InstanceResizeDisk, InstanceResume, InstanceStart,
     InstanceStop, MigrationInProgress, MigrationLimits, MigrationStage,
 };
@@ -223,7 +223,7 @@ node_calls! {
     InstanceAccept = "instance.accept", Normal, |call| Instance(call.spec.instance);
     /// Takes a running guest over from Ganeti, or gives it back.
     InstanceChangeOwner = "instance.change-owner", Long, |call| Instance(call.spec.instance)
-        => NeedsRestart(String);
+        => Handover(HandoverAnswer);
     /// Removes an incoming guest that has never executed.
     InstanceDiscard = "instance.discard", Normal, |call| Instance(call.instance);
     /// Migrates a running guest to another node.
@@ -372,8 +372,8 @@ pub enum CallAnswer {
     Captured(CaptureMode),
     /// The path of a disk that was activated.
     Device(String),
-    /// Why a guest cannot change its owner while it runs.
-    NeedsRestart(String),
+    /// Why a guest has kept its owner, or who that is.
+    Handover(HandoverAnswer),
     /// A migration is still under way.
     Sending(MigrationInProgress),
     /// After a switch to post-copy: whether the guest still needs its old node.
