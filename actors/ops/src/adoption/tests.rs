@@ -112,6 +112,15 @@ fn a_start_fails_if_the_guest_has_ended_during_its_handover() {
 }
 
 #[test]
+fn a_handover_cleans_up_after_an_earlier_one_whose_guest_has_ended() {
+    for owner in [Gantry, Ganeti] {
+        let mut fixture = with_unanswered_handover(Gantry, Ganeti);
+        fixture.nodes.guests.clear();
+        assert_eq!(fixture.step_names(hand_over(owner))[0], "clean up after instance web1");
+    }
+}
+
+#[test]
 fn a_guest_that_may_be_paused_in_ganetis_qemu_is_not_asked_to_shut_down() {
     let ops: [OpCode; 2] = [reboot(RebootType::Hard).into(), failover().into()];
     for op in ops {

@@ -65,6 +65,10 @@ impl LogicalUnit for InstanceHandOver {
                 let action = StepAction::call(node.uuid, change);
                 steps.push(Step::new(format!("hand instance {name} over to {owner}"), action));
             }
+            // The target of a failed hand-back is not reported. Ganeti would take it for the guest.
+            None if state.is_in_handover(instance.uuid) => {
+                steps.extend(guest::clean_up_steps(&spec, node));
+            }
             None => {}
         }
         Ok(Plan { instance: instance.uuid, steps })

@@ -145,6 +145,18 @@ fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
 
 #[test]
 #[ignore = "needs the lab"]
+fn ganeti_does_not_get_the_paused_qemu_of_a_guest_that_has_ended() {
+    let cluster = cluster_with_failed_hand_back();
+    let [lab1, lab2, _] = &cluster.nodes;
+    lab1.run("gantry cluster watcher pause 1h");
+    lab2.run("kill -9 $(cat /var/lib/gantry/run/kvm/*/pid)");
+    lab1.wait_for("gantry node modify -f --offline no lab2", "");
+    lab1.run(HAND_BACK);
+    lab1.run("gnt-instance list --no-headers -o status").assert_is("ERROR_down");
+}
+
+#[test]
+#[ignore = "needs the lab"]
 fn a_start_resumes_a_guest_whose_hand_back_has_failed_after_its_switchover() {
     let cluster = cluster_with_failed_hand_back();
     let [lab1, lab2, _] = &cluster.nodes;
