@@ -81,6 +81,15 @@ fn after_an_unanswered_handover_neither_owner_has_the_guest() {
 }
 
 #[test]
+fn verify_reports_an_unanswered_handover() {
+    let fixture = with_unanswered_handover(Ganeti, Gantry);
+    let verify = op("CLUSTER_VERIFY_CONFIG", json!({}));
+    let steps = all_steps(&verify, &fixture.check(&verify).unwrap());
+    let output = steps[0].log_message.as_deref().unwrap();
+    assert!(output.contains("handover of instance web1 did not finish"), "{output}");
+}
+
+#[test]
 fn a_handover_in_either_direction_finishes_an_unanswered_one() {
     for (owner, end) in [(Gantry, AdoptionChange::Commit), (Ganeti, hand_back())] {
         let mut fixture = with_unanswered_handover(Gantry, Ganeti);

@@ -80,6 +80,11 @@ pub fn check_config(
             let fix = format!("run `gnt-instance migrate --cleanup {name}`");
             findings.add_error(Code::ClusterCfg, "", text, fix);
         }
+        if state.is_in_handover(instance.uuid) {
+            let text = format!("the handover of instance {name} did not finish; it may be paused");
+            let fix = "run `gantry adopt start` or `gantry adopt hand-back`".to_owned();
+            findings.add_error(Code::ClusterCfg, "", text, fix);
+        }
     }
     super::tasks::check(state, now, &mut findings);
     for repository in state.repositories.values() {

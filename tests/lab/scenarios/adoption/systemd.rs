@@ -162,6 +162,7 @@ fn a_start_resumes_a_guest_whose_hand_back_has_failed_after_its_switchover() {
     let [lab1, lab2, _] = &cluster.nodes;
     lab2.run(SWITCH_OVER);
     lab1.wait_for("gantry node modify -f --offline no lab2", "");
+    lab1.assert_fails("gantry cluster verify", "handover of instance web1 did not finish");
     lab1.assert_fails("gantry instance reboot web1", "first resume it");
     lab1.run("gantry instance startup web1");
     assert_writes_under_ganeti(lab2, "web1");
