@@ -8,7 +8,7 @@ use gantry_framework::workflows::{check_succeeded, follow_workflow, job_defaults
 use gantry_model::config::adoption::{AdoptionChange, AdoptionPhase, GuestOwner};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::messages::{ChangeAdoption, ClusterInventory, ImportObjects, cluster_path};
-use gantry_model::names::InstanceName;
+use gantry_model::names::{InstanceName, join_names};
 use gantry_model::workflows::{WorkflowProgress, WorkflowSpec, WorkflowStatus};
 
 use crate::node::state_dir;
@@ -46,6 +46,35 @@ pub(crate) async fn import(
     deltas: Vec<ConfigDelta>,
 ) -> Result<(), CommandError> {
     Ok(ctx.client().await?.ask(&cluster_path(), &ImportObjects { deltas }, TIMEOUT).await??)
+}
+
+/// Fails if an instance that `owner` does not have yet cannot move, because its node is offline.
+pub(crate) fn check_primary_nodes(
+    inventory: &ClusterInventory,
+    owner: GuestOwner,
+) -> Result<(), CommandError> {
+    let Some(adoption) = &inventory.adoption else { return Ok(()) };
+    for node in inventory.nodes.iter().filter(|node| node.offline) {
+        let stranded: Vec<InstanceName> = inventory
+            .instances
+            .iter()
+            .filter(|instance| instance.primary == node.uuid && adoption.must_move(instance, owner))
+            .map(|instance| instance.name.clone())
+            .collect();
+        if !stranded.is_empty() {
+            let name = &node.name;
+            let text = format!(
+                "{owner} cannot get these instances, because node {name} is offline: {}",
+                join_names(&stranded)
+            );
+            return Err(CommandError::failure(text)
+                .hint(format!("if its daemon runs again: `gantry node modify --offline no {name}`"))
+                .hint(
+                    "if it is switched off: `gantry instance failover --ignore-consistency NAME`",
+                ));
+        }
+    }
+    Ok(())
 }
 
 /// Gives all instances to `owner`, or follows the workflow that is doing so. Returns those that

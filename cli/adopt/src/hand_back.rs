@@ -155,6 +155,7 @@ async fn end_cluster(
             check_nodes(nodes, &inventory, lost).await?;
         }
         Some(AdoptionPhase::Trial) => {
+            cluster::check_primary_nodes(&inventory, GuestOwner::Ganeti)?;
             check_nodes(nodes, &inventory, lost).await?;
             render_config(ctx, nodes, &inventory).await?;
             let returned =

@@ -99,7 +99,13 @@ async fn continue_from(
 }
 
 async fn move_guests(ctx: &mut Context<'_>) -> Result<(), CommandError> {
-    cluster::move_guests(ctx, GuestOwner::Gantry).await?;
+    if let Err(error) = cluster::move_guests(ctx, GuestOwner::Gantry).await {
+        // The workflow only names the instances, but an offline node has a remedy.
+        if let Ok(inventory) = cluster::query(ctx).await {
+            cluster::check_primary_nodes(&inventory, GuestOwner::Gantry)?;
+        }
+        return Err(error);
+    }
     trial::show_status(ctx).await
 }
 

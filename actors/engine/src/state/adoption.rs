@@ -30,14 +30,10 @@ impl ClusterState {
         self.adoption.as_ref().is_some_and(|adoption| adoption.in_handover.contains(&instance))
     }
 
-    /// The instances that `owner` does not have yet, by name. Forthcoming ones belong to both, and
-    /// those in a handover to neither.
+    /// The instances that `owner` does not have yet, by name.
     pub fn instances_not_with(&self, owner: GuestOwner) -> Vec<InstanceName> {
-        let is_pending = |uuid: &InstanceUuid| {
-            let is_with_other = self.is_with_ganeti(*uuid) == (owner == GuestOwner::Gantry);
-            (is_with_other || self.is_in_handover(*uuid))
-                && self.instances[uuid].forthcoming.is_none()
-        };
+        let Some(adoption) = &self.adoption else { return Vec::new() };
+        let is_pending = |uuid: &InstanceUuid| adoption.must_move(&self.instances[uuid], owner);
         let pending = self.instance_names.iter().filter(|(_, uuid)| is_pending(uuid));
         pending.map(|(name, _)| name.clone()).collect()
     }

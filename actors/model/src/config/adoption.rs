@@ -10,6 +10,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::Instance;
 use super::job_filters::JobFilter;
 use crate::ids::{InstanceUuid, JobId, RunEpoch};
 use crate::names::NodeName;
@@ -35,6 +36,18 @@ pub struct Adoption {
     pub parameters: GanetiParameters,
     /// The node that has ended the cluster, and so is the one to start Ganeti.
     pub handed_back_by: Option<NodeName>,
+}
+
+impl Adoption {
+    /// Whether `owner` has yet to get `instance`. A forthcoming one belongs to both owners, and one
+    /// in a handover to neither.
+    #[must_use]
+    pub fn must_move(&self, instance: &Instance, owner: GuestOwner) -> bool {
+        let is_with_other =
+            self.with_ganeti.contains(&instance.uuid) == (owner == GuestOwner::Gantry);
+        (is_with_other || self.in_handover.contains(&instance.uuid))
+            && instance.forthcoming.is_none()
+    }
 }
 
 /// How far an adoption has got.

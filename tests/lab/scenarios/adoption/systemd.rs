@@ -145,6 +145,20 @@ fn a_guest_continues_although_its_hand_back_has_failed_with_the_daemon() {
 
 #[test]
 #[ignore = "needs the lab"]
+fn the_hints_lead_out_of_a_failed_hand_back_on_a_lost_node() {
+    let mut cluster = cluster_with_failed_hand_back();
+    let [lab1, lab2, _] = &mut cluster.nodes;
+    lab2.power_off();
+    for command in [START, HAND_BACK] {
+        lab1.assert_fails(command, "(?s)lab2.example is offline: web1.*failover --ignore-cons");
+    }
+    lab1.run("gantry instance failover -f --ignore-consistency -n lab3 web1");
+    lab1.run(HAND_BACK);
+    lab1.run("gnt-instance list --no-headers -o pnode").assert_is("lab3.example");
+}
+
+#[test]
+#[ignore = "needs the lab"]
 fn ganeti_does_not_get_the_paused_qemu_of_a_guest_that_has_ended() {
     let cluster = cluster_with_failed_hand_back();
     let [lab1, lab2, _] = &cluster.nodes;
