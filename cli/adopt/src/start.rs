@@ -56,10 +56,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, force: bool) -> Result<(), Comman
         }
     };
     continue_from(ctx, &journal, stage).await.map_err(|error| {
-        error.hint(
-            "the guests keep running; `gantry adopt start` continues, and `gantry adopt \
-             hand-back` returns to Ganeti",
-        )
+        error
+            .hint("`gantry adopt start` continues, and `gantry adopt hand-back` returns to Ganeti")
+            .hint("no guest is shut down; `gantry adopt status` names any that may be paused")
     })
 }
 

@@ -95,8 +95,9 @@ pub(crate) async fn show_status(ctx: &mut Context<'_>) -> Result<(), CommandErro
         )?;
         print_instances(
             ctx,
-            "These instances are still with Ganeti. `gantry adopt start` tries to move them \
-             again, and `gantry instance reboot NAME` restarts one:",
+            "These instances are still with Ganeti. `gantry adopt hand-back` returns the others \
+             too. `gantry adopt start` takes these over, or says why one needs `gantry instance \
+             reboot NAME`:",
             &pending.with_ganeti,
         )?;
     }
