@@ -19,8 +19,9 @@ pub enum HandedOver {
 
 /// The handover of guests during the adoption of a Ganeti cluster.
 pub trait Handover: Send + Sync {
-    /// Completes or undoes a handover that was interrupted, so that at most one process is left
-    /// and executes the guest. Returns whose it is, or `None` if the guest has ended.
+    /// Completes or undoes a handover that was interrupted, so that at most one process is left.
+    /// Returns whose it is, or `None` if the guest has ended. A guest that is paused in Ganeti's
+    /// QEMU resumes, whoever has paused it.
     ///
     /// # Errors
     /// Fails if a process that may have the guest does not answer, or has another epoch.
@@ -32,7 +33,7 @@ pub trait Handover: Send + Sync {
     /// Gives the guest to `owner`. It keeps its epoch, which must be that of `configured`, and the
     /// settings that it runs with. `disks` are the devices of the disks in `configured`.
     ///
-    /// It begins with [`Self::finish_handover`], so it can be repeated.
+    /// It first completes or undoes a handover that was interrupted, so it can be repeated.
     ///
     /// # Errors
     /// Fails if the migration does. The guest then continues with its old owner.

@@ -69,7 +69,14 @@ impl Handover for KvmHypervisor {
         &'a self,
         spec: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<Option<GuestOwner>, HvError>> {
-        Box::pin(self.settle(spec))
+        Box::pin(async move {
+            let owner = self.settle(spec).await?;
+            // If our QEMU has died too, nothing shows that the handover has paused the guest.
+            if owner == Some(GuestOwner::Ganeti) {
+                self.connect_to_ganeti(spec).await?.keep_guest(true).await?;
+            }
+            Ok(owner)
+        })
     }
 
     fn hand_over<'a>(

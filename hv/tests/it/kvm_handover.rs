@@ -240,6 +240,17 @@ async fn a_guest_that_its_handover_has_paused_resumes_after_a_canceled_stop() {
     let handle = DeadlineHandle::default();
     handle.cancel();
     both.stop(node.spec.instance, handle.deadline()).await.unwrap_err();
+    node.hand_over(GuestOwner::Ganeti).await.unwrap();
+    node.assert_runs_only_with(GuestOwner::Ganeti).await;
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU"]
+async fn finishing_a_handover_resumes_the_guest_although_our_qemu_has_died() {
+    let mut node = Node::new("").await;
+    node.crash_when(Progress::Accepted).await;
+    node.ask_source("stop", None).await;
+    node.kvm.kill(node.spec.instance).await.unwrap();
     node.kvm.finish_handover(&node.spec).await.unwrap();
     node.assert_runs_only_with(GuestOwner::Ganeti).await;
 }
