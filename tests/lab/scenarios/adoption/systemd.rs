@@ -179,7 +179,7 @@ fn a_start_resumes_a_guest_whose_hand_back_has_failed_after_its_switchover() {
     lab1.assert_fails("gantry cluster verify", "handover of instance web1 did not finish");
     lab1.assert_fails("gantry instance reboot web1", "first resume it");
     lab1.run("gantry instance startup web1");
-    assert_writes_under_ganeti(lab2, "web1");
+    assert_writes_under_gantry(lab1);
     lab2.run(COUNT_QEMUS).assert_is("1");
     lab1.run("gantry adopt status").assert_matches("still with Ganeti.*\n  web1");
 }
