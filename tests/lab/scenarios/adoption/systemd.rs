@@ -213,7 +213,7 @@ fn a_guest_whose_adoption_has_failed_after_its_switchover_is_handed_back() {
     // The daemon answers only after Ganeti's library has cleaned up after the old QEMU.
     lab2.run(&format!("while [ -e /proc/{old_qemu} ]; do sleep 0.01; done; pkill -9 -x gantry"));
     lab1.run("gantry node modify -f --offline yes lab2");
-    lab1.wait_for("cat /tmp/output", "did not get");
+    lab1.wait_for("cat /tmp/output", "lab2.example is offline: web1");
     lab2.run("systemctl start gantry");
     lab1.wait_for("gantry node modify -f --offline no lab2", "");
 
