@@ -21,7 +21,7 @@ pub enum HandedOver {
 pub trait Handover: Send + Sync {
     /// Completes or undoes a handover that was interrupted, so that at most one process is left.
     /// Returns whose it is, or `None` if the guest has ended. A guest that is paused in Ganeti's
-    /// QEMU resumes, whoever has paused it.
+    /// QEMU is resumed, even if an operator has paused it.
     ///
     /// # Errors
     /// Fails if a process that may have the guest does not answer, or has another epoch.

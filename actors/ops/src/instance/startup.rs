@@ -80,7 +80,7 @@ impl Plan {
         }
     }
 
-    /// Returns the steps that make a guest execute which exists already.
+    /// Returns the steps that finish a failed handover, if there is one, and resume the guest.
     fn running_guest_steps(&self, done: &[StepRecord]) -> Vec<Step> {
         if !self.finishes_handover {
             return self.resume.clone();
