@@ -4,6 +4,8 @@
 //! swaps fields of the same type. Before decoding, a validation pass that does not allocate checks
 //! depth, element count and trailing bytes, so a small hostile frame cannot become a large value.
 
+mod decoder;
+
 use std::cell::RefCell;
 use std::io::{self, Write};
 
@@ -22,11 +24,7 @@ pub const DEPTH_MAX: usize = 64;
 
 /// Maximum number of elements (scalars, keys, containers) in a message. A list of 20,000 instances
 /// with 40 columns has 0.8 million. A decoded element takes at most a few hundred bytes, so this
-/// bounds memory amplification.
-///
-/// A byte string counts as one element, although rmp-serde reads it as a list of integers where a
-/// list is expected. Such a list takes at most [`FRAME_BYTES_MAX`] times the size of its element
-/// (at most 32 bytes), which is within the bound that this limit gives anyway.
+/// bounds memory amplification. A byte string counts as one element, and is never read as a list.
 pub const ELEMENTS_MAX: usize = 2_000_000;
 
 /// Maximum number of empty maps and lists in a message. The worst amplification is one byte that
@@ -85,7 +83,7 @@ pub enum CodecError {
         expected: &'static str,
         /// The decoder's error.
         #[source]
-        source: rmp_serde::decode::Error,
+        source: serde::de::value::Error,
     },
     /// The value cannot be encoded.
     #[error("cannot encode")]
@@ -189,7 +187,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
         return Err(CodecError::TooLarge { bytes: bytes.len() });
     }
     check_structure(bytes)?;
-    rmp_serde::from_slice(bytes)
+    decoder::from_slice(bytes)
         .map_err(|source| CodecError::WrongType { expected: std::any::type_name::<T>(), source })
 }
 

@@ -54,11 +54,19 @@ fn any_bytes_are_rejected_or_round_trip() {
 }
 
 #[test]
+fn rmp_serde_alone_reads_the_same_value() {
+    bolero::check!().for_each(|bytes: &[u8]| {
+        let Ok(message) = decode::<Message>(bytes) else { return };
+        assert_eq!(rmp_serde::from_slice::<Message>(bytes).ok(), Some(message));
+    });
+}
+
+#[test]
 fn any_bytes_are_refused_or_a_value_within_the_limits() {
     bolero::check!().for_each(|bytes: &[u8]| {
         // Input that fails the check could overflow the decoder's stack.
         if check_structure(bytes).is_ok() {
-            let read = rmp_serde::from_slice::<serde::de::IgnoredAny>(bytes);
+            let read = decoder::from_slice::<serde::de::IgnoredAny>(bytes);
             assert!(read.is_ok(), "the check accepted what the decoder rejects: {read:?}");
         }
     });
