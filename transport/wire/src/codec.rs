@@ -125,7 +125,11 @@ impl Write for Output<'_> {
     }
 }
 
-fn write_into<T: Serialize + ?Sized>(output: &mut Output<'_>, value: &T) -> Result<(), CodecError> {
+/// The type of `value` is erased, because rmp-serde would compile it for each of four serializers.
+fn write_into(
+    output: &mut Output<'_>,
+    value: &dyn erased_serde::Serialize,
+) -> Result<(), CodecError> {
     rmp_serde::encode::write_named(output, value).map_err(CodecError::Encode)
 }
 
@@ -136,7 +140,7 @@ fn write_into<T: Serialize + ?Sized>(output: &mut Output<'_>, value: &T) -> Resu
 /// [`CodecError::Encode`] if serialization fails.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut output = Output { buffer: Vec::with_capacity(INITIAL_CAPACITY_BYTES), writer: None };
-    write_into(&mut output, value)?;
+    write_into(&mut output, &value)?;
     match output.buffer.len() {
         bytes if bytes > FRAME_BYTES_MAX => Err(CodecError::TooLarge { bytes }),
         _ => Ok(output.buffer),
@@ -154,7 +158,7 @@ pub fn encode_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecErro
     // Take the buffer rather than borrow it, because serializing a value may encode another one.
     let mut output = Output { buffer: SCRATCH.take(), writer: None };
     output.buffer.clear();
-    let encoded = write_into(&mut output, value).and_then(|()| match output.buffer.len() {
+    let encoded = write_into(&mut output, &value).and_then(|()| match output.buffer.len() {
         bytes if bytes > FRAME_BYTES_MAX => Err(CodecError::TooLarge { bytes }),
         _ => Ok(Bytes::copy_from_slice(&output.buffer)),
     });
@@ -173,7 +177,7 @@ pub fn encode_to<T: Serialize + ?Sized>(
     writer: &mut dyn Write,
 ) -> Result<(), CodecError> {
     let mut output = Output { buffer: Vec::new(), writer: Some(writer) };
-    write_into(&mut output, value)?;
+    write_into(&mut output, &value)?;
     output.drain().map_err(CodecError::Write)
 }
 
