@@ -4,7 +4,10 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_wire::{ActorPath, AskError, Envelope, ErrorChain, Message, NodeId, NotDelivered};
+use bytes::Bytes;
+use gantry_wire::{
+    ActorPath, AskError, CodecError, Envelope, ErrorChain, Message, NodeId, NotDelivered,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -394,19 +397,28 @@ fn build_envelope<M: Message>(
     message: &M,
     options: &AskOptions,
 ) -> Result<Envelope, NotDelivered> {
-    let body = message.to_wire().map_err(|error| match error {
-        gantry_wire::CodecError::TooLarge { bytes } => {
+    wrap_in_envelope(path, M::WIRE_NAME, message.to_wire(), options)
+}
+
+fn wrap_in_envelope(
+    path: &ActorPath,
+    wire_name: &'static str,
+    encoded: Result<Bytes, CodecError>,
+    options: &AskOptions,
+) -> Result<Envelope, NotDelivered> {
+    let body = encoded.map_err(|error| match error {
+        CodecError::TooLarge { bytes } => {
             NotDelivered::TooLarge { bytes, bytes_max: gantry_wire::FRAME_BYTES_MAX }
         }
         other => NotDelivered::NotUnderstood {
             path: path.to_string(),
-            message: M::WIRE_NAME.to_owned(),
+            message: wire_name.to_owned(),
             reason: ErrorChain(&other).to_string(),
         },
     })?;
     Ok(Envelope {
         to: path.clone(),
-        message: M::WIRE_NAME.into(),
+        message: wire_name.into(),
         body,
         deadline_ms: deadline_ms(options.timeout),
         trace: options.trace,

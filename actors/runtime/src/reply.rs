@@ -93,15 +93,13 @@ impl<R> RemoteTarget<R> {
         if run_state.is_some_and(|run_state| run_state.is_crashed()) {
             return answer.discard();
         }
-        let encoded = result.and_then(|value| {
-            encode(&value).map_err(|error| {
-                // The message may have taken effect; only its reply cannot be encoded.
-                let reason = ErrorChain(&error).to_string();
-                AskError::Unknown(format!("its answer cannot be sent: {reason}"))
-            })
-        });
-        answer.send(encoded);
+        answer.send(result.and_then(|value| encode(&value).map_err(unencodable_answer)));
     }
+}
+
+/// The message may have taken effect; only its reply cannot be encoded.
+fn unencodable_answer(error: CodecError) -> AskError {
+    AskError::Unknown(format!("its answer cannot be sent: {}", ErrorChain(&error)))
 }
 
 impl<R: Send + 'static> Reply<R> {
@@ -282,18 +280,18 @@ pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, Panic> {
     TURN_DEPTH.set(TURN_DEPTH.get() + 1);
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(f));
     TURN_DEPTH.set(TURN_DEPTH.get() - 1);
-    match outcome {
-        Ok(value) => Ok(value),
-        Err(payload) => {
-            let text = panic_text(payload.as_ref());
-            // The payload's destructor may panic too. There is nobody to report that panic to.
-            drop(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(payload))));
-            for target in UNANSWERED.take() {
-                target.fail_unknown(format!("the handler panicked: {text}"));
-            }
-            Err(Panic { text })
-        }
+    outcome.map_err(report_panic)
+}
+
+#[cold]
+fn report_panic(payload: Box<dyn std::any::Any + Send>) -> Panic {
+    let text = panic_text(payload.as_ref());
+    // The payload's destructor may panic too. There is nobody to report that panic to.
+    drop(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(payload))));
+    for target in UNANSWERED.take() {
+        target.fail_unknown(format!("the handler panicked: {text}"));
     }
+    Panic { text }
 }
 
 fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {

@@ -3,6 +3,7 @@
 //! On the real platform the work never runs on an actor's thread. In a simulation it runs inline,
 //! after a latency drawn from the seed.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -123,6 +124,9 @@ pub(super) struct WorkRequest<'a> {
     pub(super) deadline: Instant,
 }
 
+/// The result of blocking work, without its type.
+pub(super) type AnyValue = Box<dyn Any + Send>;
+
 struct Pool {
     permits: Arc<Semaphore>,
     waiting: Arc<AtomicUsize>,
@@ -187,12 +191,13 @@ impl Pools {
         self.watchdog.clone()
     }
 
-    pub(super) async fn run<T: Send + 'static>(
+    /// `work` is boxed, because tokio would compile its task machinery for each closure.
+    pub(super) async fn run(
         &self,
         simulated_rng: Option<&Random>,
         ticket: WorkRequest<'_>,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, BlockingError> {
+        work: Box<dyn FnOnce() -> AnyValue + Send>,
+    ) -> Result<AnyValue, BlockingError> {
         let WorkRequest { class, name, caller, deadline } = ticket;
         let limits = class.limits();
         let pool = &self.pools[&class];

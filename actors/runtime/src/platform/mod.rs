@@ -21,7 +21,7 @@ use blocking::Pools;
 pub use blocking::{BlockingClass, BlockingError};
 pub use clock::Clock;
 pub(crate) use coarse_clock::{CoarseClock, Tick, tick_length};
-use futures_util::future::{AbortHandle, abortable};
+use futures_util::future::{AbortHandle, BoxFuture, abortable};
 pub use priority::raise_thread_priority;
 use random::Random;
 use real::RealThreads;
@@ -33,7 +33,7 @@ pub use watchdog::STUCK_AFTER;
 pub(crate) use watchdog::{Heartbeat, StallListener, StallPhase, StallReport};
 use watchdog::{Listeners, WithHeartbeat};
 
-use crate::names::intern;
+use crate::names::{NameId, intern};
 
 /// A closure to be run on an executor's thread.
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
@@ -165,10 +165,14 @@ impl Platform {
     /// a poll blocks the thread, the watchdog logs the source file of the caller.
     #[track_caller]
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
-        let name = intern(Location::caller().file());
+        self.spawn_boxed(intern(Location::caller().file()), Box::pin(future))
+    }
+
+    /// Not generic, because tokio would compile its task machinery for each future.
+    fn spawn_boxed(&self, name: NameId, future: BoxFuture<'static, ()>) -> TaskHandle {
         let (future, abort) = abortable(future);
         let heartbeat = self.inner.control.heartbeat.clone();
-        let future = WithHeartbeat { future: Box::pin(future), heartbeat, name };
+        let future = WithHeartbeat { future, heartbeat, name };
         let accepted = self.inner.control.run(Box::new(move || {
             tokio::task::spawn_local(async move {
                 // It does not matter here whether the future completed or was aborted.
@@ -197,10 +201,10 @@ impl Platform {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
         let simulated_rng = self.is_simulated().then_some(&self.inner.random);
-        self.inner
-            .pools
-            .run(simulated_rng, blocking::WorkRequest { class, name, caller, deadline }, work)
-            .await
+        let request = blocking::WorkRequest { class, name, caller, deadline };
+        let work = Box::new(move || Box::new(work()) as blocking::AnyValue);
+        let value = self.inner.pools.run(simulated_rng, request, work).await?;
+        Ok(*value.downcast().expect("the pool returns the result of this work"))
     }
 
     /// Stops the threads of a real platform. Remaining actors are dropped, and their pending asks
