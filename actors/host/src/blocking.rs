@@ -3,6 +3,8 @@
 //! Real nodes use [`Pool`]. The simulation uses [`Inline`], so that nothing runs on a thread that
 //! it does not control.
 
+use std::any::Any;
+
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
@@ -25,6 +27,15 @@ pub async fn run_blocking<T: Send + 'static>(
     blocking: &dyn Blocking,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, BlockingLost> {
+    let value = run_boxed(blocking, Box::new(move || Box::new(work()))).await?;
+    Ok(*value.downcast().expect("it is the result of this work"))
+}
+
+/// Not generic, so that the channel and the task-local values are not compiled for each closure.
+async fn run_boxed(
+    blocking: &dyn Blocking,
+    work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
+) -> Result<Box<dyn Any + Send>, BlockingLost> {
     let work = crate::stall::inherit_watchdog(work);
     let guard = crate::WorkGuard::for_current_task();
     let (sender, mut receiver) = oneshot::channel();
