@@ -4,6 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision};
 use gantry_model::jobs::JobRecord;
@@ -23,7 +25,7 @@ use gantry_model::query::{Pattern, Resource, Table};
 use gantry_model::rpc::calls::{instance_path, node_path};
 use gantry_model::rpc::facts::ALLOCATOR_TIMEOUT;
 use gantry_model::units::{Millis, Timestamp};
-use gantry_wire::{ActorPath, Envelope, Message, RequestId, SpanId, TraceContext, TraceId};
+use gantry_wire::{Access, ActorPath, Envelope, Message, RequestId, SpanId, TraceContext, TraceId};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -201,15 +203,25 @@ impl Client {
         let body = message.to_wire().map_err(|source| codec("encode", source))?;
         let deadline_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let plain = Envelope::new(to.clone(), M::WIRE_NAME.into(), body, deadline_ms);
-        let trace = TraceContext { trace: self.trace(), parent: SpanId::default() };
-        let envelope = Envelope { request, trace: Some(trace), ..plain };
-        let path = to.to_string();
-        let reply = self
-            .transport
-            .ask(envelope, M::ACCESS)
-            .await
-            .map_err(|source| ClientError::Ask { message: M::WIRE_NAME, path, source })?;
+        let reply = self.ask_encoded(plain, M::WIRE_NAME, M::ACCESS, request).await?;
         M::reply_from_wire(&reply).map_err(|source| codec("read the answer to", source))
+    }
+
+    /// The part of a request that is the same for all types of messages.
+    fn ask_encoded(
+        &self,
+        plain: Envelope,
+        message: &'static str,
+        access: Access,
+        request: Option<RequestId>,
+    ) -> BoxFuture<'_, Result<Bytes, ClientError>> {
+        let trace = TraceContext { trace: self.trace(), parent: SpanId::default() };
+        let path = plain.to.to_string();
+        let envelope = Envelope { request, trace: Some(trace), ..plain };
+        Box::pin(async move {
+            let reply = self.transport.ask(envelope, access).await;
+            reply.map_err(|source| ClientError::Ask { message, path, source })
+        })
     }
 
     /// Retries a request until it succeeds, the deadline passes, or the error is permanent. Only
