@@ -28,7 +28,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 
 pub use self::env::{HookEnv, HookStates};
-use super::LogicalUnit;
+use crate::planned::PlannedUnit;
 use crate::projection;
 
 /// The type of an opcode's object, which scripts see as `GANETI_OBJECT_TYPE`.
@@ -117,13 +117,14 @@ fn is_online(state: &ClusterState, node: NodeUuid) -> bool {
 
 /// Appends the queries for hook scripts to a logical unit's own queries. An offline node is queried
 /// only if the logical unit queries it too, which means that the node is about to come back.
-pub(super) fn add_queries<U: LogicalUnit>(
-    unit: &U,
+pub(super) fn add_queries(
+    hook: Option<Hook>,
+    updates_config: bool,
     state: &ClusterState,
     queries: &mut Vec<(NodeUuid, FactQuery)>,
 ) {
     let n_own = queries.len();
-    if let Some(hook) = unit.hook(state, None) {
+    if let Some(hook) = hook {
         for (_, node) in hook.planned_runs() {
             let query = (node, scripts_query(hook.name));
             let may_query = is_online(state, node)
@@ -133,26 +134,25 @@ pub(super) fn add_queries<U: LogicalUnit>(
             }
         }
     }
-    if U::UPDATES_CONFIG {
+    if updates_config {
         queries.extend(state.master.map(|master| (master, scripts_query(CONFIG_UPDATE))));
     }
 }
 
 /// Plans the hook runs around a logical unit's steps. Returns `None` if no node has scripts for it.
-pub(super) fn plan_hooks<U: LogicalUnit>(
+pub(super) fn plan_hooks(
     op: &OpCode,
-    unit: &U,
-    plan: &U::Plan,
+    unit: &dyn PlannedUnit,
     state: &ClusterState,
     facts: &Facts,
 ) -> Option<Box<HookPlan>> {
-    let hook = unit.hook(state, Some(plan));
+    let hook = unit.hook(state);
     let alone = holds_big_lock(unit, state);
     let mut runs: Vec<HookRun> = Vec::new();
     let hook_runs = hook
         .iter()
         .flat_map(|hook| hook.planned_runs().map(|(when, node)| (when, node, hook.name)));
-    let config_update = state.master.filter(|_| U::UPDATES_CONFIG);
+    let config_update = state.master.filter(|_| unit.updates_config());
     let config_update = config_update.map(|master| (HookStage::Changed, master, CONFIG_UPDATE));
     for (when, node, name) in hook_runs.chain(config_update) {
         let scripts = reported_scripts(facts, node, name, when);
@@ -174,14 +174,14 @@ pub(super) fn plan_hooks<U: LogicalUnit>(
     }
     let mut env = common_env(op, hook.as_ref(), state);
     env.extend(
-        unit.hook_env(&HookStates { before: state, current: state }, plan).into_prefixed("GANETI_"),
+        unit.hook_env(&HookStates { before: state, current: state }).into_prefixed("GANETI_"),
     );
     let mut env_after = BTreeMap::new();
     if runs.iter().any(|run| matches!(run.when, HookStage::Leaving | HookStage::After)) {
-        let projected = projection::project_state(state, &unit.steps(plan, &[]), facts.now);
+        let projected = projection::project_state(state, &unit.steps(&[]), facts.now);
         runs.retain(|run| run.when != HookStage::After || is_online(&projected, run.node));
         let states = HookStates { before: state, current: &projected };
-        env_after = unit.hook_env(&states, plan).into_prefixed("GANETI_POST_");
+        env_after = unit.hook_env(&states).into_prefixed("GANETI_POST_");
     }
     let hook = hook.map(|hook| hook.name.to_owned()).unwrap_or_default();
     (!runs.is_empty()).then(|| Box::new(HookPlan { hook, env, env_after, runs, alone }))
@@ -211,9 +211,9 @@ pub(super) fn plan_post_scripts(
 }
 
 /// Whether the logical unit holds the big lock exclusively, so that no other job can run.
-fn holds_big_lock<U: LogicalUnit>(unit: &U, state: &ClusterState) -> bool {
+fn holds_big_lock(unit: &dyn PlannedUnit, state: &ClusterState) -> bool {
     let big_lock = (LockName::bgl(), LockChange::Hold(LockMode::Exclusive));
-    unit.locks(0, state).is_ok_and(|stage| stage.changes.contains(&big_lock))
+    unit.first_locks(state).is_ok_and(|stage| stage.changes.contains(&big_lock))
 }
 
 /// Returns the script timeout for a logical unit that holds the big lock exclusively.

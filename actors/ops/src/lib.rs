@@ -25,6 +25,7 @@ mod network;
 mod node;
 mod notification;
 mod os;
+mod planned;
 pub mod projection;
 mod projects;
 mod read_only;
@@ -61,6 +62,7 @@ pub use self::cluster::renew_crypto::check_can_replace_ca;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::check_addresses;
 pub use self::node::{check_join_options, check_readd};
+use self::planned::PlannedUnit;
 pub use self::projects::check_member_request;
 pub use self::steps::exports::untrusted::find_harmless_private;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
@@ -191,11 +193,10 @@ pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQue
     instance::create::forthcoming::check_applicable(op, state)?;
     adoption::check_applicable(op, state)?;
     let call = || {
-        on_opcode!(op, unit => {
-            let mut queries = unit.facts(state)?;
-            hooks::add_queries(unit, state, &mut queries);
-            Ok(queries)
-        })
+        let mut queries = on_opcode!(op, unit => unit.facts(state))?;
+        let hook = on_opcode!(op, unit => unit.hook(state, None));
+        hooks::add_queries(hook, updates_config(op), state, &mut queries);
+        Ok(queries)
     };
     catch_unit_panic(op, "facts", call)
 }
@@ -217,16 +218,12 @@ pub fn more_rounds(op: &OpCode) -> u32 {
 /// # Errors
 /// The unit's fault, `InsufficientResources` if the plan exceeds a quota, or `InternalError` if the
 /// unit panics or its plan cannot be encoded.
-#[expect(clippy::let_unit_value, reason = "the plan of some units is empty")]
 pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRecord, Fault> {
     adoption::check_facts(op, state, facts)?;
     let decide = || {
-        on_opcode!(op, unit => {
-            unit.check_arguments()?;
-            let plan = unit.check(state, facts)?;
-            let hooks = hooks::plan_hooks(op, unit, &plan, state, facts);
-            Ok(PlanRecord { hooks, ..encode_plan(unit, &plan, state)? })
-        })
+        let unit = on_opcode!(op, unit => planned::from_check(unit, state, facts))?;
+        let hooks = hooks::plan_hooks(op, &*unit, state, facts);
+        Ok(PlanRecord { hooks, ..encode_plan(&*unit, state)? })
     };
     let plan = catch_unit_panic(op, "check", decide)?;
     adoption::check_plan(op, &plan, state)?;
@@ -239,7 +236,7 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
 /// `LuDiverged` if the plan cannot be decoded, the fault of [`LogicalUnit::result`], or
 /// `InternalError` if the unit panics.
 pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<NextStep, Fault> {
-    catch_unit_panic(op, "next", || on_opcode!(op, unit => unit_next(unit, plan, done)))
+    catch_unit_panic(op, "next", || unit_next(&*decode_plan(op, plan)?, plan, done))
 }
 
 /// Returns all steps of an opcode, assuming that each succeeds. Use it to show a plan: calling
@@ -249,7 +246,7 @@ pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<NextS
 /// `LuDiverged` if the plan cannot be decoded, `InternalError` if there are more than `STEPS_MAX`
 /// steps, or the fault of [`LogicalUnit::result`].
 pub fn planned_steps(op: &OpCode, plan: &PlanRecord) -> Result<Vec<Step>, Fault> {
-    let call = || on_opcode!(op, unit => unit_planned_steps(unit, plan));
+    let call = || unit_planned_steps(&*decode_plan(op, plan)?);
     let steps = catch_unit_panic(op, "planned steps", call)?;
     let Some(steps) = steps else {
         let text = format!("{} has more than {STEPS_MAX} steps", op.summary());
@@ -308,24 +305,17 @@ fn is_same_step(derived: &Step, journalled: &Step) -> bool {
     without_message(derived) == without_message(journalled)
 }
 
-fn encode_plan<U: LogicalUnit>(
-    unit: &U,
-    plan: &U::Plan,
-    state: &ClusterState,
-) -> Result<PlanRecord, Fault> {
-    let needs_exclusive_node = unit.needs_exclusive_node(plan);
-    let plan = gantry_wire::encode(plan)
+fn encode_plan(unit: &dyn PlannedUnit, state: &ClusterState) -> Result<PlanRecord, Fault> {
+    let needs_exclusive_node = unit.needs_exclusive_node();
+    let plan = unit
+        .encode_plan()
         .map_err(|error| Fault::from_error(FaultCode::InternalError, "encode the plan", &error))?;
     let revision = state.revision;
     Ok(PlanRecord { plan, revision, hooks: None, needs_exclusive_node, claims: Vec::new() })
 }
 
 /// Returns the unit's steps without hooks, or `None` if there are more than `STEPS_MAX`.
-fn unit_planned_steps<U: LogicalUnit>(
-    unit: &U,
-    record: &PlanRecord,
-) -> Result<Option<Vec<Step>>, Fault> {
-    let plan = decode_plan(unit, record)?;
+fn unit_planned_steps(unit: &dyn PlannedUnit) -> Result<Option<Vec<Step>>, Fault> {
     let succeeded = |step| {
         let result = Some(StepResult::Done(CallOutcome::default()));
         StepRecord { step, result, undone: None }
@@ -334,14 +324,14 @@ fn unit_planned_steps<U: LogicalUnit>(
     // A step's result can change only the steps after it, so the stable prefix grows with each
     // round.
     for _ in 0..=STEPS_MAX {
-        let steps = unit.steps(&plan, &done);
+        let steps = unit.steps(&done);
         if steps.len() > STEPS_MAX as usize {
             break;
         }
         let n_same =
             done.iter().zip(&steps).take_while(|(record, step)| record.step == **step).count();
         if n_same == done.len() && n_same == steps.len() {
-            unit.result(&plan, &done)?;
+            unit.result(&done)?;
             return Ok(Some(steps));
         }
         done.truncate(n_same);
@@ -350,31 +340,34 @@ fn unit_planned_steps<U: LogicalUnit>(
     Ok(None)
 }
 
-fn unit_next<U: LogicalUnit>(
-    unit: &U,
+fn unit_next(
+    unit: &dyn PlannedUnit,
     record: &PlanRecord,
     done: &[StepRecord],
 ) -> Result<NextStep, Fault> {
-    let plan = decode_plan(unit, record)?;
-    let next_unit_step =
-        |done: &[StepRecord]| match unit.steps(&plan, done).into_iter().nth(done.len()) {
-            Some(step) => Ok(NextStep::Step(Box::new(step))),
-            None => {
-                let stored = serde_json::to_value(unit.result(&plan, done)?).map_err(|error| {
-                    Fault::from_error(FaultCode::InternalError, "encode the result", &error)
-                })?;
-                Ok(NextStep::Finish(stored))
-            }
-        };
+    let next_unit_step = |done: &[StepRecord]| match unit.steps(done).into_iter().nth(done.len()) {
+        Some(step) => Ok(NextStep::Step(Box::new(step))),
+        None => unit.result(done).map(NextStep::Finish),
+    };
     match &record.hooks {
         Some(hooks) => hooks::next(hooks, done, next_unit_step),
         None => next_unit_step(done),
     }
 }
 
-fn decode_plan<U: LogicalUnit>(_unit: &U, record: &PlanRecord) -> Result<U::Plan, Fault> {
-    gantry_wire::decode(&record.plan)
+fn decode_plan<'a>(
+    op: &'a OpCode,
+    record: &PlanRecord,
+) -> Result<Box<dyn PlannedUnit + 'a>, Fault> {
+    on_opcode!(op, unit => planned::from_record(unit, record))
         .map_err(|error| Fault::from_error(FaultCode::LuDiverged, "read the plan", &error))
+}
+
+fn updates_config(op: &OpCode) -> bool {
+    fn of_unit<U: LogicalUnit>(_unit: &U) -> bool {
+        U::UPDATES_CONFIG
+    }
+    on_opcode!(op, unit => of_unit(unit))
 }
 
 /// Whether an opcode may run on a node other than the master. See [`LogicalUnit::ON_MASTER_ONLY`].
