@@ -5,10 +5,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
-use serde_json::Value;
+use anyhow::Context as _;
 
-use crate::child::command;
+use crate::against::run_harness;
 use crate::harness::{Budget, Figure, Options};
 
 const FOLDER_VARIABLE: &str = "GANTRY_BENCH_EARLIER";
@@ -70,19 +69,10 @@ fn measure(
     compared: &Comparison,
     options: &Options,
 ) -> anyhow::Result<(String, f64)> {
-    let mut command = command(harness);
-    command.args([compared.benchmark, "--json"]).args(options.quick.then_some("--quick"));
-    let output = command.output().with_context(|| format!("run {}", harness.display()))?;
-    if !output.status.success() {
-        bail!("{} failed: {}", harness.display(), String::from_utf8_lossy(&output.stderr));
-    }
-    let report: Value = serde_json::from_slice(&output.stdout)?;
-    let figures = report["questions"][compared.benchmark].as_array().into_iter().flatten();
-    let mut figures =
-        figures.filter_map(|figure| Some((figure["what"].as_str()?, figure["ours"].as_f64()?)));
-    let found = figures.find(|(what, _)| {
-        what.starts_with(compared.name_pattern.0) && what.ends_with(compared.name_pattern.1)
+    let options = Options { n_passes: None, ..options.clone() };
+    let found = run_harness(harness, compared.benchmark, &options)?.into_iter().find(|row| {
+        row.what.starts_with(compared.name_pattern.0) && row.what.ends_with(compared.name_pattern.1)
     });
-    let (what, value) = found.with_context(|| format!("no figure {:?}", compared.name_pattern))?;
-    Ok((what.to_owned(), value))
+    let row = found.with_context(|| format!("no figure {:?}", compared.name_pattern))?;
+    Ok((row.what, row.ours.context("the figure was not measured")?))
 }

@@ -6,6 +6,7 @@
 //! harness binary. The benchmarks do not check correctness, and report only medians and
 //! percentiles. `README.md` says how `RESULTS.md` is generated from them.
 
+mod against;
 mod backups;
 mod bare_voters;
 mod child;
@@ -50,6 +51,7 @@ mod virtual_cluster;
 mod voters;
 mod voters_fixture;
 
+pub use against::compare_builds;
 pub use child::serve;
 pub use harness::{Benchmark, Budget, ClusterSize, Figure, Options, Report};
 pub use results::{ResultsDir, RunRecord};

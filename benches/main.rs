@@ -1,10 +1,12 @@
 //! The benchmark runner, whose arguments `README.md` describes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use gantry_benches::{BENCHMARKS, Benchmark, Options, Report, ResultsDir, RunRecord, serve};
+use gantry_benches::{
+    BENCHMARKS, Benchmark, Options, Report, ResultsDir, RunRecord, compare_builds, serve,
+};
 
 /// The first argument with which the harness runs itself as a child process.
 const SERVE: &str = "serve";
@@ -17,6 +19,8 @@ struct Invocation {
     json: bool,
     /// Whether the run replaces `RESULTS.md`.
     write: bool,
+    /// The directory of another build, which replaces the peers.
+    against: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -46,6 +50,7 @@ fn parse(args: &[String]) -> anyhow::Result<Invocation> {
         options: Options::default(),
         json: false,
         write: false,
+        against: None,
     };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
@@ -54,6 +59,10 @@ fn parse(args: &[String]) -> anyhow::Result<Invocation> {
             "--json" => invocation.json = true,
             "--write" => invocation.write = true,
             "--render" => bail!("--render cannot be combined with other arguments"),
+            "--against" => {
+                let dir = args.next().context("--against needs a directory")?;
+                invocation.against = Some(dir.into());
+            }
             "--passes" => {
                 let n = args.next().context("--passes needs a number")?;
                 let n = n.parse().with_context(|| format!("--passes {n}"))?;
@@ -70,6 +79,9 @@ fn parse(args: &[String]) -> anyhow::Result<Invocation> {
                 invocation.benchmarks.push(benchmark.with_context(unknown)?);
             }
         }
+    }
+    if invocation.write && invocation.against.is_some() {
+        bail!("--write cannot be combined with --against");
     }
     if invocation.benchmarks.is_empty() {
         invocation.benchmarks = BENCHMARKS.iter().collect();
@@ -88,7 +100,10 @@ fn measure(invocation: &Invocation) -> anyhow::Result<()> {
         recording = Some((dir, RunRecord::begin(&invocation.options)?));
     }
     for benchmark in &invocation.benchmarks {
-        let result = (benchmark.run)(&invocation.options);
+        let result = match &invocation.against {
+            Some(dir) => compare_builds(benchmark.name, dir, &invocation.options),
+            None => (benchmark.run)(&invocation.options),
+        };
         if let Some((_, record)) = &mut recording {
             record.set_outcome(benchmark.name, &result);
         }
