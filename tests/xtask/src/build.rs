@@ -13,8 +13,16 @@ const WEB_DIR: &str = "cli/web";
 /// Cargo selects features by the named packages, and only adds the features of dev-dependencies if
 /// it builds a test. The lab's test target is the smallest one. Without xtask, only a macro would
 /// use anyhow, and cargo would build a second variant of it and of everything that uses that macro.
+pub(crate) const BUILD_PROGRAM: &str =
+    "cargo build --locked --workspace --bin gantry --bin xtask --test scenarios";
+
+/// The harness turns on no feature that the program lacks. Alone it would get fewer, and most
+/// crates would be compiled twice.
+pub(crate) const BUILD_BENCHMARKS: &str =
+    "cargo build --locked --release --package gantry --package gantry-benches";
+
 pub(crate) fn build_program() -> Result<PathBuf> {
-    run_line("cargo build --locked --workspace --bin gantry --bin xtask --test scenarios")?;
+    run_line(BUILD_PROGRAM)?;
     Ok(target_dir().join("debug/gantry"))
 }
 

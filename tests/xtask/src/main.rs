@@ -43,8 +43,9 @@ enum Task {
     ///
     /// --write also builds the baseline commit, and regenerates benches/RESULTS.md from the run.
     /// --render regenerates it from the last such run, with the current notes.
+    /// `cargo xtask bench build` measures the build and the tests instead; see its --help.
     Bench {
-        /// Benchmarks to run, and --quick, --passes N, --json, --write or --render
+        /// Benchmarks to run, and --quick, --passes N, --json, --against DIR, --write or --render
         #[arg(allow_hyphen_values = true)]
         arguments: Vec<String>,
     },

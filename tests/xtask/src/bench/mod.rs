@@ -1,10 +1,15 @@
 //! Builds what the benchmarks need, and runs them.
 
+mod build_costs;
+mod checkout;
+
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use clap::Parser;
 
+use crate::build::BUILD_BENCHMARKS;
 use crate::process::{command, command_line, run, run_line, target_dir};
 
 /// The targets of the benchmark `control_plane` are ratios to this commit.
@@ -12,10 +17,11 @@ const BASELINE_COMMIT: &str = "e243848c";
 const BASELINE_VARIABLE: &str = "GANTRY_BENCH_BASELINE";
 
 pub(crate) fn run_benchmarks(arguments: &[String]) -> Result<()> {
+    if arguments.first().is_some_and(|first| first == "build") {
+        return build_costs::measure(&build_costs::Args::parse_from(arguments));
+    }
     let has_option = |option: &str| arguments.iter().any(|argument| argument == option);
-    // The harness turns on no feature that the program lacks. Alone it would get fewer, and most
-    // crates would be compiled twice.
-    run_line("cargo build --locked --release --package gantry --package gantry-benches")?;
+    run_line(BUILD_BENCHMARKS)?;
     let mut harness = command(target_dir().join("release/gantry-benches"));
     if has_option("--write") && std::env::var_os(BASELINE_VARIABLE).is_none() {
         harness.env(BASELINE_VARIABLE, build_baseline()?);
