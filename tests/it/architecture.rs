@@ -24,9 +24,17 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("gantry-hv", &["gantry-model", "gantry-host", "gantry-wire"]),
     ("gantry-storage", &["gantry-model", "gantry-host", "gantry-wire"]),
     ("gantry-backup", &["gantry-model", "gantry-host", "gantry-http"]),
+    ("gantry-formats", &["gantry-model", "gantry-engine", "gantry-wire"]),
     (
         "gantry-store",
-        &["gantry-model", "gantry-engine", "gantry-link", "gantry-runtime", "gantry-wire"],
+        &[
+            "gantry-model",
+            "gantry-engine",
+            "gantry-formats",
+            "gantry-link",
+            "gantry-runtime",
+            "gantry-wire",
+        ],
     ),
     (
         "gantry-ops",
@@ -166,6 +174,7 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("gantry-engine", &["tokio", "actix", "quinn", "rand", "rayon"]),
     ("gantry-placement", &["tokio", "actix", "quinn", "rand"]),
     ("gantry-ops", &["tokio", "actix", "actix-rt", "quinn", "rand"]),
+    ("gantry-formats", &["tokio", "actix", "openraft", "redb"]),
     ("gantry-link", &["actix", "actix-rt"]),
     ("gantry-client", &["actix", "actix-rt"]),
     ("gantry-framework", &["actix", "actix-rt"]),

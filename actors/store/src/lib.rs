@@ -12,7 +12,6 @@
 mod config;
 pub mod disk;
 mod error;
-pub mod formats;
 mod handle;
 mod history;
 mod leadership;
@@ -32,7 +31,8 @@ pub use config::{
     StoreConfig, TransportError, UNHASHED_STATES_MAX, WRITER_QUEUE_MAX,
 };
 pub use error::{OpenError, ProposeError, StoreError};
-pub use formats::{LevelsCall, MembershipRepr, RaftCall, RaftReply, RaftRequest};
+pub use gantry_formats as formats;
+pub use gantry_formats::{LevelsCall, MembershipRepr, RaftCall, RaftReply, RaftRequest};
 pub use handle::{
     BOOTSTRAP_TIMEOUT, CommitFailpoint, CommitHook, Committed, SHUTDOWN_TIMEOUT, Snapshot, Store,
 };

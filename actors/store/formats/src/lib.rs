@@ -1,7 +1,7 @@
 //! The store's on-disk and wire formats.
 //!
-//! These types are versioned and use named fields. openraft's own types are never serialized. A
-//! test locks the schemas (`tests/it/schema`).
+//! These types are versioned and use named fields. openraft's own types are never serialized, and
+//! this crate cannot name them. A test locks the schemas (`tests/it/schema`).
 
 mod history;
 mod record;
