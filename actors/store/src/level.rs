@@ -5,7 +5,7 @@
 
 use gantry_engine::state::Entry;
 use gantry_model::levels::Levels;
-use gantry_wire::ErrorChain;
+use gantry_wire::{ErrorChain, Stored as _};
 
 use crate::disk::DiskError;
 
@@ -78,8 +78,7 @@ impl LevelError {
 /// `UnknownEntry` if the entry cannot be decoded or requires a level above `levels`.
 pub(crate) fn decode_entry(index: u64, encoded: &[u8], levels: Levels) -> Result<Entry, DiskError> {
     let unknown = |detail: String| DiskError::UnknownEntry { index, detail };
-    let entry: Entry =
-        gantry_wire::decode(encoded).map_err(|e| unknown(ErrorChain(&e).to_string()))?;
+    let entry = Entry::from_stored(encoded).map_err(|e| unknown(ErrorChain(&e).to_string()))?;
     let required = entry.command.level();
     if required > levels.newest {
         return Err(unknown(format!("{} requires state level {required}", entry.command.kind())));

@@ -18,9 +18,10 @@ mod message;
 mod name;
 mod outcome;
 mod path;
+mod stored;
 
 pub use access::{Access, LOCAL_GROUPS, Role};
-#[doc(hidden)] // for `codec_compiled_here!`
+#[doc(hidden)] // for `codec_compiled_here!` and `stored!`
 pub use bytes::Bytes;
 pub use codec::{
     CodecError, DEPTH_MAX, ELEMENTS_MAX, EMPTY_CONTAINERS_MAX, FRAME_BYTES_MAX, decode, encode,
@@ -36,3 +37,4 @@ pub use message::Message;
 pub use name::{WIRE_NAME_BYTES_MAX, WireName};
 pub use outcome::{AskError, NotDelivered};
 pub use path::{ActorPath, PATH_BYTES_MAX, PathError};
+pub use stored::Stored;

@@ -34,6 +34,8 @@ pub struct Entry {
     pub command: Command,
 }
 
+gantry_wire::stored!(Entry);
+
 /// A change to the replicated state.
 ///
 /// Every command except `Init` and `TakeOver` names the master term in which it was proposed, and

@@ -291,8 +291,16 @@ impl ClusterState {
     /// [`CodecError`] if the state cannot be encoded. A snapshot would then fail as well.
     pub fn hash(&self) -> Result<[u8; 32], CodecError> {
         let mut hasher = HashWriter(Sha256::new());
-        gantry_wire::encode_to(self, &mut hasher)?;
+        self.encode_to(&mut hasher)?;
         Ok(hasher.0.finalize().into())
+    }
+
+    /// Writes the encoding of the whole state, which may be larger than a frame.
+    ///
+    /// # Errors
+    /// [`CodecError`] if the state cannot be encoded or `writer` fails.
+    pub fn encode_to(&self, writer: &mut dyn std::io::Write) -> Result<(), CodecError> {
+        gantry_wire::encode_to(self, writer)
     }
 }
 

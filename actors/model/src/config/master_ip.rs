@@ -40,6 +40,8 @@ pub struct MasterIp {
     pub use_external_script: bool,
 }
 
+gantry_wire::stored!(MasterIp);
+
 impl MasterIp {
     /// The IP version of the address: 4 or 6.
     #[must_use]

@@ -300,6 +300,8 @@ pub enum StepResult {
     Failed(Fault),
 }
 
+gantry_wire::stored!(StepResult);
+
 impl StepResult {
     /// Truncates the outcome or the fault to the size limits for a node's answer.
     #[must_use]

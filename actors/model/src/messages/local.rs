@@ -120,6 +120,8 @@ pub struct LocalAction {
     pub end: LocalActionOutcome,
 }
 
+gantry_wire::stored!(LocalAction);
+
 impl LocalAction {
     /// Truncates the reason of a failure to the size limit.
     #[must_use]

@@ -30,6 +30,8 @@ pub struct CallNode {
     pub call: NodeCall,
 }
 
+gantry_wire::stored!(CallNode);
+
 /// A new leader takes over a node before it resumes a job there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallTerm {

@@ -15,8 +15,8 @@ use gantry_model::rpc::calls::{
     NodeFirewall, SnapshotAction,
 };
 use gantry_model::units::Timestamp;
+use gantry_wire::Stored;
 use redb::{ReadableTable, ReadableTableMetadata};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::rules::RuleError;
@@ -36,6 +36,8 @@ pub struct LastStart {
     /// Disks that the guest was asked to release. They stay in `spec` until they are removed.
     pub unplugged: Vec<DiskUuid>,
 }
+
+gantry_wire::stored!(LastStart);
 
 impl Journal {
     /// The last start of each instance that has not left this node.
@@ -169,7 +171,7 @@ pub(super) fn record_start(
 
 fn put_start(tables: &mut Tables<'_>, start: &LastStart) -> Result<(), RuleError> {
     let bytes = encode("last start", start)?;
-    tables.starts.insert(start.spec.instance.0.as_u128(), bytes.as_slice())?;
+    tables.starts.insert(start.spec.instance.0.as_u128(), &bytes[..])?;
     tables.changed = true;
     Ok(())
 }
@@ -336,7 +338,7 @@ impl LastStart {
 
 fn put_action(tables: &mut Tables<'_>, action: &LocalAction) -> Result<(), RuleError> {
     let bytes = encode("local action", action)?;
-    tables.local_actions.insert(action.number, bytes.as_slice())?;
+    tables.local_actions.insert(action.number, &bytes[..])?;
     tables.changed = true;
     Ok(())
 }
@@ -349,11 +351,8 @@ fn decode_action(number: u64, bytes: &[u8]) -> Result<LocalAction, RuleError> {
     read(bytes, || format!("local action {number}"))
 }
 
-pub(super) fn read<T: DeserializeOwned>(
-    bytes: &[u8],
-    what: impl Fn() -> String,
-) -> Result<T, RuleError> {
-    let decoded = gantry_wire::decode(bytes);
+pub(super) fn read<T: Stored>(bytes: &[u8], what: impl Fn() -> String) -> Result<T, RuleError> {
+    let decoded = T::from_stored(bytes);
     decoded.map_err(|source| {
         RuleError::Refused(JournalError::LocalDamaged { what: what(), source: Arc::new(source) })
     })

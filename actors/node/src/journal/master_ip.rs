@@ -35,7 +35,7 @@ impl Journal {
             address.map(|address| encode("address of the master", address)).transpose()?;
         self.disk.submit(move |tables| {
             match encoded {
-                Some(bytes) => drop(tables.addresses.insert(MASTER_IP, bytes.as_slice())?),
+                Some(bytes) => drop(tables.addresses.insert(MASTER_IP, &bytes[..])?),
                 None => drop(tables.addresses.remove(MASTER_IP)?),
             }
             tables.changed = true;

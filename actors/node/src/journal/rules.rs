@@ -233,7 +233,7 @@ pub(super) fn list_open_intents(tables: &mut Tables<'_>) -> Result<Vec<CallNode>
     Ok(open)
 }
 
-fn load<T: serde::de::DeserializeOwned>(
+fn load<T: gantry_wire::Stored>(
     table: &redb::Table<'_, StepKey, &'static [u8]>,
     name: &'static str,
     key: StepKey,

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::steps::{Direction, StepId};
+use gantry_wire::Stored;
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::JournalError;
 
@@ -104,17 +104,16 @@ pub(super) fn step_key(step: StepId) -> StepKey {
     (step.job.0, step.op_idx, step.seq, is_undo)
 }
 
-pub(super) fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, JournalError> {
-    gantry_wire::encode(value)
-        .map_err(|source| JournalError::Encode { what, source: Arc::new(source) })
+pub(super) fn encode<T: Stored>(what: &'static str, value: &T) -> Result<Bytes, JournalError> {
+    value.to_stored().map_err(|source| JournalError::Encode { what, source: Arc::new(source) })
 }
 
-pub(super) fn decode<T: DeserializeOwned>(
+pub(super) fn decode<T: Stored>(
     table: &'static str,
     step: StepId,
     bytes: &[u8],
 ) -> Result<T, JournalError> {
-    gantry_wire::decode(bytes).map_err(|source| JournalError::Damaged {
+    T::from_stored(bytes).map_err(|source| JournalError::Damaged {
         table,
         step,
         source: Arc::new(source),

@@ -94,3 +94,5 @@ pub enum SnapshotItem {
     RequestOrder(Revision, #[cfg_attr(feature = "schema", schemars(with = "String"))] RequestId),
     Workflow(WorkflowId, Arc<WorkflowRecord>),
 }
+
+gantry_wire::stored!(SnapshotHeader, SnapshotItem);

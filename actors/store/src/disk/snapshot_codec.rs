@@ -9,9 +9,7 @@ use bytes::Bytes;
 use gantry_engine::state::ClusterState;
 use gantry_model::jobs::JobRecord;
 use gantry_model::levels::Levels;
-use gantry_wire::hex;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use gantry_wire::{Stored, hex};
 
 use super::DiskError;
 use super::checksum::file_checksum;
@@ -103,7 +101,8 @@ fn split_header(bytes: &[u8], levels: Levels) -> Result<(SnapshotHeader, &[u8]),
     if file_checksum(&bytes[..bytes.len() - CHECKSUM_BYTES]) != *sum {
         return Err(corrupt_error("its checksum does not match".into()));
     }
-    let HeaderPrefix { state } = read_frame(&mut &*rest)?;
+    let prefix = gantry_wire::decode(split_frame(&mut &*rest)?);
+    let HeaderPrefix { state } = prefix.map_err(|e| corrupt_error(e.to_string()))?;
     if let Some(source) = LevelError::check(state.level, levels) {
         return Err(DiskError::Level { what: "the snapshot", source });
     }
@@ -115,22 +114,27 @@ fn corrupt_error(detail: String) -> DiskError {
     DiskError::corrupt("the snapshot", detail)
 }
 
-fn write_frame<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<(), DiskError> {
-    let encoded = gantry_wire::encode(value)
+fn write_frame<T: Stored>(bytes: &mut Vec<u8>, value: &T) -> Result<(), DiskError> {
+    let encoded = value
+        .to_stored()
         .map_err(|source| DiskError::Encode { what: "a snapshot item".into(), source })?;
     let length = u32::try_from(encoded.len()).expect("the codec's limit is far below 4 GiB");
     bytes.extend(length.to_be_bytes());
-    bytes.extend(encoded);
+    bytes.extend_from_slice(&encoded);
     Ok(())
 }
 
-fn read_frame<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, DiskError> {
+fn read_frame<T: Stored>(rest: &mut &[u8]) -> Result<T, DiskError> {
+    T::from_stored(split_frame(rest)?).map_err(|e| corrupt_error(e.to_string()))
+}
+
+fn split_frame<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], DiskError> {
     let ends_early = || corrupt_error("it ends inside an item".into());
     let (length, tail) = rest.split_first_chunk::<LENGTH_BYTES>().ok_or_else(ends_early)?;
     let length = u32::from_be_bytes(*length) as usize;
     let (value, tail) = tail.split_at_checked(length).ok_or_else(ends_early)?;
     *rest = tail;
-    gantry_wire::decode(value).map_err(|e| corrupt_error(e.to_string()))
+    Ok(value)
 }
 
 fn split_into_items(state: &ClusterState) -> Vec<SnapshotItem> {

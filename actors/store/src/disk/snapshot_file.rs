@@ -72,7 +72,7 @@ impl SnapshotFile {
         let free = self.disk.free_bytes()?.filter(|free| *free < SNAPSHOT_BYTES_MAX);
         let Some(free) = free else { return Ok(true) };
         let mut size = ByteCounter(0);
-        gantry_wire::encode_to(state, &mut size).map_err(io::Error::other)?;
+        state.encode_to(&mut size).map_err(io::Error::other)?;
         Ok(size.0 + SPARE_BYTES <= free)
     }
 

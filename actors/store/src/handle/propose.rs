@@ -6,6 +6,7 @@ use std::time::Duration;
 use gantry_engine::state::{Applied, Command, Entry, InitCluster};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{MasterTerm, NodeUuid, Revision};
+use gantry_wire::Stored as _;
 use openraft::EmptyNode;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
 use openraft::raft::ClientWriteResult;
@@ -169,8 +170,8 @@ impl Inner {
         &self,
         entry: &Arc<Entry>,
     ) -> Result<oneshot::Receiver<ClientWriteResult<Config>>, ProposeError> {
-        let encoded = gantry_wire::encode_bytes(entry.as_ref())
-            .map_err(|e| ProposeError::NotEncodable { reason: e.to_string() })?;
+        let encoded =
+            entry.to_stored().map_err(|e| ProposeError::NotEncodable { reason: e.to_string() })?;
         if encoded.len() > ENTRY_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes: encoded.len() });
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gantry_engine::state::{Applied, Entry};
 use gantry_model::ids::NodeUuid;
+use gantry_wire::Stored as _;
 use openraft::EmptyNode;
 use openraft::impls::leader_id_std;
 use serde::{Deserialize, Serialize};
@@ -62,7 +63,7 @@ impl Serialize for Proposal {
 impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let encoded = Bytes::deserialize(deserializer)?;
-        let entry = gantry_wire::decode(&encoded).map_err(serde::de::Error::custom)?;
+        let entry = Entry::from_stored(&encoded).map_err(serde::de::Error::custom)?;
         Ok(Self { entry: Arc::new(entry), encoded })
     }
 }
