@@ -10,6 +10,7 @@ pub(super) mod model;
 pub(super) mod notifications;
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use gantry_model::config::{
     AdminState, DiskTemplate, JobPlacement, JoinOptions, JoinTokenRecord, MasterIpChoice,
@@ -37,6 +38,7 @@ use gantry_model::units::{MiB, Millis};
 use crate::fixture::{Fixture, all_steps, instance, join_token, node_id, node_name, web1};
 
 /// An opcode and the cluster to run it on.
+#[derive(Clone)]
 pub(super) struct Sample {
     pub(super) name: &'static str,
     pub(super) op: OpCode,
@@ -452,29 +454,32 @@ fn mirrored_samples() -> Vec<Sample> {
 
 /// Returns every sample twice: without and with hook scripts on all nodes.
 pub(super) fn all() -> Vec<Sample> {
-    let samples = || {
-        [
-            cluster_samples(),
-            local_disk_samples(),
-            mirrored_samples(),
-            model::all(),
-            model::verify_samples(),
-            model::query_samples(),
-            disks::all(),
-            exports::all(),
-            firewall::all(),
-            notifications::all(),
-            images::all(),
-            backups::all(),
-        ]
-        .into_iter()
-        .flatten()
-    };
-    let with_scripts = samples().map(|mut sample| {
+    // Building them runs hundreds of opcodes, which takes longer than most tests that use them.
+    static SAMPLES: LazyLock<Vec<Sample>> = LazyLock::new(build_all);
+    SAMPLES.clone()
+}
+
+fn build_all() -> Vec<Sample> {
+    let mut samples = [
+        cluster_samples(),
+        local_disk_samples(),
+        mirrored_samples(),
+        model::all(),
+        model::verify_samples(),
+        model::query_samples(),
+        disks::all(),
+        exports::all(),
+        firewall::all(),
+        notifications::all(),
+        images::all(),
+        backups::all(),
+    ]
+    .concat();
+    for mut sample in samples.clone() {
         sample.fixture.hook_scripts = hook_scripts();
-        sample
-    });
-    samples().chain(with_scripts).collect()
+        samples.push(sample);
+    }
+    samples
 }
 
 /// The scripts to use for every hook.
