@@ -65,5 +65,7 @@ async fn stalled_frames_use_bounded_memory_and_do_not_block_other_commands() {
     // These connections hold all large-frame permits, so the remaining ones cannot proceed.
     assert!(stalled.next().now_or_never().is_none());
     LocalClient::connect(&path, boot(), HELLO_TIMEOUT).await.expect("a command gets in");
+    // Closing would wait for these frames until they time out.
+    drop((stalled, taken));
     listener.close().await;
 }
