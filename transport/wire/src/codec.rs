@@ -5,6 +5,7 @@
 //! depth, element count and trailing bytes, so a small hostile frame cannot become a large value.
 
 mod decoder;
+mod encoder;
 
 use std::cell::RefCell;
 use std::io::{self, Write};
@@ -12,6 +13,8 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use self::encoder::Encoder;
 
 /// Maximum size of an encoded message. Bulk data has its own connection, so the largest real
 /// message is a list of 20,000 instances (about 10 MiB with all columns). A lower limit would
@@ -93,44 +96,22 @@ pub enum CodecError {
     Write(#[source] io::Error),
 }
 
-/// The encoder's output: a buffer that is drained into the writer, if any, whenever it is full.
-///
-/// Messages, files and hashes share this type, because the compiler generates every type's encoder
-/// again for each output type.
-struct Output<'a> {
+/// Appends the encoding of `value` to `buffer`, which is drained into `writer` if there is one.
+fn write_into<T: Serialize + ?Sized>(
     buffer: Vec<u8>,
-    writer: Option<&'a mut dyn Write>,
+    writer: Option<&mut dyn Write>,
+    value: &T,
+) -> Result<Vec<u8>, CodecError> {
+    let mut encoder = Encoder::new(buffer, writer);
+    let written = value.serialize(&mut encoder);
+    encoder.finish(written)
 }
 
-impl Output<'_> {
-    fn drain(&mut self) -> io::Result<()> {
-        let Some(writer) = &mut self.writer else { return Ok(()) };
-        writer.write_all(&self.buffer)?;
-        self.buffer.clear();
-        Ok(())
+fn check_size(encoded: &[u8]) -> Result<(), CodecError> {
+    match encoded.len() {
+        bytes if bytes > FRAME_BYTES_MAX => Err(CodecError::TooLarge { bytes }),
+        _ => Ok(()),
     }
-}
-
-impl Write for Output<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.buffer.extend_from_slice(bytes);
-        if self.writer.is_some() && self.buffer.len() >= SCRATCH_BYTES_MAX {
-            self.drain()?;
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// The type of `value` is erased, because rmp-serde would compile it for each of four serializers.
-fn write_into(
-    output: &mut Output<'_>,
-    value: &dyn erased_serde::Serialize,
-) -> Result<(), CodecError> {
-    rmp_serde::encode::write_named(output, value).map_err(CodecError::Encode)
 }
 
 /// Encodes a value with named fields.
@@ -139,12 +120,9 @@ fn write_into(
 /// [`CodecError::TooLarge`] if the result exceeds [`FRAME_BYTES_MAX`], which no peer would accept;
 /// [`CodecError::Encode`] if serialization fails.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut output = Output { buffer: Vec::with_capacity(INITIAL_CAPACITY_BYTES), writer: None };
-    write_into(&mut output, &value)?;
-    match output.buffer.len() {
-        bytes if bytes > FRAME_BYTES_MAX => Err(CodecError::TooLarge { bytes }),
-        _ => Ok(output.buffer),
-    }
+    let encoded = write_into(Vec::with_capacity(INITIAL_CAPACITY_BYTES), None, value)?;
+    check_size(&encoded)?;
+    Ok(encoded)
 }
 
 /// Like [`encode`], but with a single allocation of the exact size. Use it for frequent messages.
@@ -152,20 +130,23 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// # Errors
 /// As [`encode`].
 pub fn encode_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecError> {
-    thread_local! {
-        static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    }
     // Take the buffer rather than borrow it, because serializing a value may encode another one.
-    let mut output = Output { buffer: SCRATCH.take(), writer: None };
-    output.buffer.clear();
-    let encoded = write_into(&mut output, &value).and_then(|()| match output.buffer.len() {
-        bytes if bytes > FRAME_BYTES_MAX => Err(CodecError::TooLarge { bytes }),
-        _ => Ok(Bytes::copy_from_slice(&output.buffer)),
-    });
-    if output.buffer.capacity() <= SCRATCH_BYTES_MAX {
-        SCRATCH.set(output.buffer);
+    write_into(SCRATCH.take(), None, value).and_then(copy_from_scratch)
+}
+
+thread_local! {
+    /// An empty buffer for [`encode_bytes`].
+    static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+fn copy_from_scratch(mut buffer: Vec<u8>) -> Result<Bytes, CodecError> {
+    check_size(&buffer)?;
+    let encoded = Bytes::copy_from_slice(&buffer);
+    if buffer.capacity() <= SCRATCH_BYTES_MAX {
+        buffer.clear();
+        SCRATCH.set(buffer);
     }
-    encoded
+    Ok(encoded)
 }
 
 /// Encodes a value of any size piece by piece, for example to hash it.
@@ -176,9 +157,7 @@ pub fn encode_to<T: Serialize + ?Sized>(
     value: &T,
     writer: &mut dyn Write,
 ) -> Result<(), CodecError> {
-    let mut output = Output { buffer: Vec::new(), writer: Some(writer) };
-    write_into(&mut output, &value)?;
-    output.drain().map_err(CodecError::Write)
+    write_into(Vec::new(), Some(writer), value).map(drop)
 }
 
 /// Decodes one value that fills `bytes` exactly.
@@ -187,9 +166,7 @@ pub fn encode_to<T: Serialize + ?Sized>(
 /// [`CodecError::WrongType`] if the value is not a `T`; another [`CodecError`] if the input is
 /// malformed, exceeds a limit or has trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    if bytes.len() > FRAME_BYTES_MAX {
-        return Err(CodecError::TooLarge { bytes: bytes.len() });
-    }
+    check_size(bytes)?;
     check_structure(bytes)?;
     decoder::from_slice(bytes)
         .map_err(|source| CodecError::WrongType { expected: std::any::type_name::<T>(), source })
@@ -249,7 +226,10 @@ impl Scanner<'_> {
     /// Skips one marker and its payload. Returns the number of child elements and whether the
     /// element is a container.
     fn skip_element(&mut self) -> Result<(u64, bool), CodecError> {
-        let marker = self.read_number(1)? as u8;
+        let Some(&marker) = self.bytes.get(self.position) else {
+            return Err(CodecError::Truncated { bytes: self.bytes.len() });
+        };
+        self.position += 1;
         let (skip, children) = match marker {
             0x00..=0x7f | 0xe0..=0xff | 0xc0 | 0xc2 | 0xc3 => (0, 0),
             0x80..=0x8f => (0, 2 * u64::from(marker & 0x0f)),
@@ -291,6 +271,8 @@ impl Scanner<'_> {
 }
 
 #[cfg(test)]
+mod forms;
+#[cfg(test)]
 mod fuzz;
 #[cfg(test)]
 mod tests {
@@ -307,6 +289,24 @@ mod tests {
         encode_to(&value, &mut pieces).expect("written");
         assert!(pieces.len() > 2 * SCRATCH_BYTES_MAX);
         assert_eq!(pieces, encode(&value).expect("encodes"));
+    }
+
+    #[test]
+    fn streaming_encoder_holds_only_a_part_of_a_large_value() {
+        struct LongestWrite(usize);
+        impl Write for LongestWrite {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                self.0 = self.0.max(bytes.len());
+                Ok(bytes.len())
+            }
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let value: BTreeMap<u32, u32> = (0..100_000).map(|n| (n, n)).collect();
+        let mut longest = LongestWrite(0);
+        encode_to(&value, &mut longest).expect("written");
+        assert!((1..2 * SCRATCH_BYTES_MAX).contains(&longest.0), "{}", longest.0);
     }
 
     #[test]

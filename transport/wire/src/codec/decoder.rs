@@ -43,6 +43,12 @@ trait Elements<'de> {
     /// Passes the next element to `receiver`, or does nothing if there is none.
     fn read_next(&mut self, receiver: &mut dyn Receiver<'de>) -> Result<(), Error>;
 
+    /// Reads the next key as the name of a field or a variant. Half of all elements are such names,
+    /// and they need no receiver.
+    fn read_name(&mut self) -> Result<Option<&'de str>, Error> {
+        Err(Error::custom("only a map has names"))
+    }
+
     /// The number of unread items or entries.
     fn n_left(&self) -> Option<usize>;
 }
@@ -80,23 +86,6 @@ fn decode_required<'de, S: DeserializeSeed<'de>>(
     match slot.decoded {
         Some(decoded) => Ok(decoded),
         None => Err(Error::custom("a value is missing")),
-    }
-}
-
-/// Reads the name of a field or a variant.
-fn read_name<'de>(entries: &mut dyn Elements<'de>) -> Result<Option<&'de str>, Error> {
-    let mut name = Name(None);
-    entries.read_next(&mut name)?;
-    Ok(name.0)
-}
-
-struct Name<'de>(Option<&'de str>);
-
-impl<'de> Receiver<'de> for Name<'de> {
-    fn receive(&mut self, value: Value<'_, 'de>) -> Result<(), Error> {
-        let Value::Str(text) = value else { return Err(value.mismatch(&"a name")) };
-        self.0 = Some(text);
-        Ok(())
     }
 }
 
@@ -204,6 +193,12 @@ impl<'de, A: MapAccess<'de>> Elements<'de> for UnreadMap<A> {
             self.is_key_next = true;
             self.entries.next_value_seed(Forward(receiver)).map_err(Error::custom)
         }
+    }
+
+    fn read_name(&mut self) -> Result<Option<&'de str>, Error> {
+        let name = self.entries.next_key().map_err(Error::custom)?;
+        self.is_key_next = name.is_none();
+        Ok(name)
     }
 
     fn n_left(&self) -> Option<usize> {
@@ -409,7 +404,7 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Error> {
-        match read_name(self.0)? {
+        match self.0.read_name()? {
             Some(name) => seed.deserialize(BorrowedStrDeserializer::new(name)).map(Some),
             None => Ok(None),
         }
@@ -431,7 +426,7 @@ impl<'a, 'de> Variant<'a, 'de> {
         match value {
             Value::Str(name) => Ok(Self { name, content: None }),
             // rmp-serde refuses a second entry, because it stays unread.
-            Value::Map(entries) => match read_name(entries)? {
+            Value::Map(entries) => match entries.read_name()? {
                 Some(name) => Ok(Self { name, content: Some(entries) }),
                 None => Err(Error::invalid_length(0, expected)),
             },
@@ -503,6 +498,3 @@ impl<'de, V: Visitor<'de>> DeserializeSeed<'de> for AsStruct<V> {
         content.deserialize_struct("", &[], self.0)
     }
 }
-
-#[cfg(test)]
-mod tests;

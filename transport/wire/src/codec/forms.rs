@@ -121,6 +121,25 @@ fn flattened_fields_round_trip() {
 }
 
 #[test]
+fn lists_of_unknown_length_nest_and_are_streamed() {
+    /// The multiples of 3 below a number, each with the same list for a tenth of itself.
+    struct Multiples(u32);
+    impl Serialize for Multiples {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let multiples = (1..self.0).filter(|n| n % 3 == 0);
+            serializer.collect_seq(multiples.map(|n| (n, Self(n / 10))))
+        }
+    }
+    let value = (Multiples(1_000), "between", Multiples(0), Multiples(1_000));
+    let expected = rmp_serde::to_vec_named(&value).expect("encodes");
+    assert!(expected.len() > 2 * super::SCRATCH_BYTES_MAX);
+    let mut streamed = Vec::new();
+    crate::encode_to(&value, &mut streamed).expect("written");
+    assert_eq!(streamed, expected);
+    assert_eq!(encode(&value).expect("encodes"), expected);
+}
+
+#[test]
 fn an_unknown_field_is_skipped_with_all_that_it_contains() {
     #[derive(Serialize)]
     struct Newer {
@@ -134,7 +153,7 @@ fn an_unknown_field_is_skipped_with_all_that_it_contains() {
 #[test]
 fn a_struct_needs_the_names_of_its_fields() {
     assert_refused::<Point>((1, 2), "invalid type: sequence, expected struct Point");
-    assert_refused::<Point>(BTreeMap::from([(0, 1), (1, 2)]), "expected a name");
+    assert_refused::<Point>(BTreeMap::from([(0, 1), (1, 2)]), "expected a borrowed string");
 }
 
 #[test]
