@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_engine::state::{JobFact, MembershipRequests};
+use gantry_engine::state::MembershipRequests;
 use gantry_model::config::JobPlacement;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, MasterTerm, NodeUuid, Revision};
@@ -28,6 +28,7 @@ use gantry_runtime::{
     Supervision, System, Thread,
 };
 use gantry_store::Store;
+pub use gantry_store::formats::CommitHosted;
 use gantry_wire::{Access, ActorPath, Message};
 use serde::{Deserialize, Serialize};
 
@@ -67,13 +68,6 @@ pub struct HostedJobChanged {
     pub attempt: JobAttempt,
     /// A revision that includes the change.
     pub revision: Revision,
-}
-
-/// Asks a job's proxy on the master to commit facts. The reply is a revision that includes them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CommitHosted {
-    pub attempt: JobAttempt,
-    pub facts: Vec<JobFact>,
 }
 
 /// Asks a job's proxy on the master to acquire locks.
@@ -146,7 +140,6 @@ macro_rules! message {
 }
 message!(HostJob = "job.host", Result<(), Fault>);
 message!(HostedJobChanged = "job.hosted-changed", ());
-message!(CommitHosted = "job.commit-hosted", Result<Revision, Fault>);
 message!(AcquireHosted = "job.acquire-hosted", Result<HostedLocks, Fault>);
 message!(HostedJobUpdate = "job.update-hosted", ());
 

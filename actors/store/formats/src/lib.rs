@@ -4,11 +4,13 @@
 //! this crate cannot name them. A test locks the schemas (`tests/it/schema`).
 
 mod history;
+mod hosted;
 mod record;
 mod snapshot;
 mod wire;
 
 pub use history::{SegmentHeader, SegmentSeal};
+pub use hosted::CommitHosted;
 pub use record::{LogIdRepr, LogRecord, MembershipRepr, RecordPayload, VoteRepr};
 pub use snapshot::{HeaderPrefix, MembershipAt, SnapshotHeader, SnapshotItem, StatePrefix};
 pub use wire::{
