@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use crate::process::{command, command_line, read_stdout, run, run_line, target_dir};
-use crate::{build, lab};
+use crate::{build, lab, test};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Step {
@@ -108,8 +108,10 @@ impl Step {
             Self::Docs => run(lint("doc --no-deps").env("RUSTDOCFLAGS", "-D warnings")),
             Self::Demo => run(command_line("timeout 300").arg(build::build_program()?).arg("demo")),
             Self::Build => build::build_tests(),
-            Self::Tests => run_tests("cargo test --workspace"),
-            Self::ToolTests => run_tests("cargo nextest run --workspace --run-ignored only"),
+            Self::Tests => run_line("cargo xtask test"),
+            Self::ToolTests => run(&mut test::with_test_threads(
+                "cargo nextest run --workspace --run-ignored only",
+            )?),
             Self::Simulation => simulate("--seeds 300 --minutes 1"),
             Self::Proof => simulate("--prove --seeds 100"),
             Self::Attack => {
@@ -143,12 +145,6 @@ fn run_shellcheck() -> Result<()> {
     // The program embeds these scripts and runs them with /bin/sh.
     let embedded = read_stdout(&mut command_line("git ls-files */src/*.sh"))?;
     run(command_line("shellcheck --severity=warning --shell=sh").args(embedded.lines()))
-}
-
-/// Runs two tests per core, because many tests mostly wait for daemons and guests.
-fn run_tests(line: &str) -> Result<()> {
-    let threads = (2 * std::thread::available_parallelism()?.get()).to_string();
-    run(command_line(line).env("RUST_TEST_THREADS", &threads).env("NEXTEST_TEST_THREADS", &threads))
 }
 
 fn simulate(options: &str) -> Result<()> {

@@ -9,6 +9,7 @@ mod check;
 mod embedding;
 mod lab;
 mod process;
+mod test;
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -30,6 +31,8 @@ enum Task {
         #[arg(long, value_name = "DIR")]
         directory: Option<PathBuf>,
     },
+    /// Run the tests that need nothing but Rust, with the demo's build
+    Test(test::Args),
     /// Run what every change must pass; needs root and the tools that .ci/install installs
     Check {
         /// Run only these steps
@@ -78,6 +81,7 @@ fn run_task(task: Task) -> Result<()> {
             // The demo cleans up after Ctrl-C, and the shell should wait for that.
             Err(demo.exec()).context("cannot start the demo")
         }
+        Task::Test(args) => test::run_tests(&args),
         Task::Check { steps } if steps.is_empty() => check::run_all(),
         Task::Check { steps } => check::run_steps(&steps),
         Task::Lab(args) => lab::run_lab(&args),

@@ -85,8 +85,8 @@ const ROWS: [Row; 7] = [
     Row { cost: Cost::ReleaseCpu, label: "`cargo build --release`, CPU time", ratio_max: 0.25 },
     Row { cost: Cost::CompilerMemory, label: "peak memory of a compiler", ratio_max: 0.4 },
     Row { cost: Cost::ProgramSize, label: "size of the release program", ratio_max: 0.35 },
-    Row { cost: Cost::Demo, label: "`cargo xtask demo`, until the demo begins", ratio_max: 0.6 },
-    Row { cost: Cost::Tests, label: "`cargo test --workspace` after it", ratio_max: 0.35 },
+    Row { cost: Cost::Demo, label: "first command, until the demo begins", ratio_max: 0.6 },
+    Row { cost: Cost::Tests, label: "second command, after the first", ratio_max: 0.35 },
     Row { cost: Cost::RebuildOps, label: "rebuild after a line in `actors/ops`", ratio_max: 0.5 },
     Row {
         cost: Cost::RebuildModel,

@@ -109,7 +109,7 @@ impl Checkout {
         }
         self.clean("target/debug")?;
         self.time_until_demo_begins()?;
-        self.write(Cost::Tests, time(&mut self.command("cargo test --workspace"))?)
+        self.write(Cost::Tests, time(&mut self.command(&self.read_test_command()?))?)
     }
 
     pub(super) fn measure_ci(&self) -> Result<()> {
@@ -119,6 +119,13 @@ impl Checkout {
         run(&mut self.command("git clean --quiet -dx --force --exclude /target/release"))?;
         let lab = self.source().join("target/lab");
         self.write(Cost::Ci, time(self.command("bash .ci/run").env("GANTRY_LAB_DIR", lab))?)
+    }
+
+    /// The README's second command, which differs between commits.
+    fn read_test_command(&self) -> Result<String> {
+        let readme = fs::read_to_string(self.source().join("README.md"))?;
+        let mut commands = readme.lines().filter(|line| line.starts_with("    cargo "));
+        Ok(commands.nth(1).context("the README has no second command")?.trim().to_owned())
     }
 
     /// Runs the whole demo. Cargo writes only to stderr, so the first line on stdout is the demo's.
