@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use crate::process::{command, command_line, read_stdout, run, run_line, target_dir};
-use crate::{build, lab, test};
+use crate::{build, code_size, lab, test};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Step {
@@ -25,6 +25,8 @@ pub(crate) enum Step {
     Docs,
     /// The README's first command
     Demo,
+    /// Generic code has not multiplied
+    CodeSize,
     /// The test programs compile
     Build,
     /// The README's second command
@@ -107,6 +109,7 @@ impl Step {
             Self::Web => build::check_web(),
             Self::Docs => run(lint("doc --no-deps").env("RUSTDOCFLAGS", "-D warnings")),
             Self::Demo => run(command_line("timeout 300").arg(build::build_program()?).arg("demo")),
+            Self::CodeSize => code_size::check(&build::build_program()?),
             Self::Build => build::build_tests(),
             Self::Tests => run_line("cargo xtask test"),
             Self::ToolTests => run(&mut test::with_test_threads(

@@ -6,6 +6,7 @@
 mod bench;
 mod build;
 mod check;
+mod code_size;
 mod embedding;
 mod lab;
 mod process;
