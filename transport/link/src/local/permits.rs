@@ -16,10 +16,10 @@ use crate::log_throttle::LogThrottle;
 /// Maximum number of frames above [`SMALL_FRAME_BYTES`] that are received at once, counted
 /// separately for owners and other users. Each may need 16 MiB. A lower limit makes large
 /// submissions wait for each other; a higher one lets local users take more of the daemon's memory.
-pub(super) const LARGE_FRAMES_MAX: usize = 4;
+const LARGE_FRAMES_MAX: usize = 4;
 
 /// Maximum number of large frames per user. It is below the total, so one user cannot block others.
-const LARGE_FRAMES_PER_USER_MAX: usize = LARGE_FRAMES_MAX / 2;
+pub(super) const LARGE_FRAMES_PER_USER_MAX: usize = LARGE_FRAMES_MAX / 2;
 
 /// Bytes of an incomplete frame that a connection may buffer without a permit. A lower limit makes
 /// ordinary submissions wait for each other; a higher one costs memory on every connection.

@@ -59,10 +59,10 @@ async fn stalled_frames_use_bounded_memory_and_do_not_block_other_commands() {
     .expect("listens");
     let mut stalled: FuturesUnordered<_> = (0..N_STALLED).map(|_| begin_frame(&path)).collect();
     let mut taken = Vec::new();
-    while taken.len() < crate::local::permits::LARGE_FRAMES_MAX {
+    while taken.len() < crate::local::permits::LARGE_FRAMES_PER_USER_MAX {
         taken.extend(stalled.next().await);
     }
-    // These connections hold all large-frame permits, so the remaining ones cannot proceed.
+    // These connections hold all of this user's large-frame permits, so the others cannot proceed.
     assert!(stalled.next().now_or_never().is_none());
     LocalClient::connect(&path, boot(), HELLO_TIMEOUT).await.expect("a command gets in");
     // Closing would wait for these frames until they time out.
