@@ -11,7 +11,7 @@ use crate::process::{command_line, read_stdout, repository};
 
 /// A tenth above the measured value on x86-64. A higher limit would let the build slow down
 /// unnoticed; a lower one would fail on a new compiler or an ordinary dependency.
-const BYTES_PER_LINE_MAX: u64 = 480;
+const BYTES_PER_LINE_MAX: u64 = 450;
 
 pub(crate) fn check(program: &Path) -> Result<()> {
     let code_bytes = read_code_bytes(program)?;
