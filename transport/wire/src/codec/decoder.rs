@@ -347,10 +347,8 @@ impl<'de> Deserializer<'de> for Value<'_, 'de> {
         _variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        match Variant::read(self, &visitor) {
-            Ok(variant) => visitor.visit_enum(variant),
-            Err(error) => Err(error),
-        }
+        let variant = Variant::read(self, &visitor)?;
+        visitor.visit_enum(variant)
     }
 }
 
