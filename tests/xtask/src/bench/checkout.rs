@@ -100,7 +100,9 @@ impl Checkout {
         self.clean("target/debug")?;
         self.write(Cost::Demo, self.time_until_demo_begins()?)?;
         self.write(Cost::RebuildOps, self.time_rebuild("actors/ops/src/lib.rs")?)?;
-        self.write(Cost::RebuildModel, self.time_rebuild("actors/model/src/lib.rs")?)
+        self.write(Cost::RebuildModel, self.time_rebuild("actors/model/src/lib.rs")?)?;
+        // A later part must not build the changed lines.
+        self.reset()
     }
 
     pub(super) fn measure_tests(&self) -> Result<()> {
