@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 use crate::build;
-use crate::process::{command, command_line, read_stdout, run, target_dir};
+use crate::process::{command, command_line, read_clean_commit, read_stdout, run, target_dir};
 
 /// The variables that would make a passed scenario prove less about a release.
 const WEAKENING_VARIABLES: [&str; 4] = ["BACKUPS", "GANTRY_BLESS", "GANTRY_LAB_PROGRAM", "ROUNDS"];
@@ -89,12 +89,6 @@ fn test_release(prefixes: &[&str]) -> Result<()> {
 
 fn read_passed(record: &Path) -> Result<BTreeSet<String>> {
     Ok(std::fs::read_to_string(record)?.lines().map(str::to_owned).collect())
-}
-
-fn read_clean_commit() -> Result<String> {
-    let changes = read_stdout(&mut command_line("git status --porcelain"))?;
-    ensure!(changes.is_empty(), "--release tests a commit, but files have changed:\n{changes}");
-    read_stdout(&mut command_line("git rev-parse HEAD"))
 }
 
 fn programs_disk() -> PathBuf {

@@ -63,3 +63,10 @@ pub(crate) fn read_stdout(command: &mut Command) -> Result<String> {
     );
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
+
+/// Returns the hash of `HEAD`, for results that are recorded as those of a commit.
+pub(crate) fn read_clean_commit() -> Result<String> {
+    let changes = read_stdout(&mut command_line("git status --porcelain"))?;
+    ensure!(changes.is_empty(), "this tests HEAD, so commit these changes first:\n{changes}");
+    read_stdout(&mut command_line("git rev-parse HEAD"))
+}

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::{Parser, ValueEnum};
 
 use super::checkout::{Checkout, Cost};
-use crate::process::{command, command_line, read_stdout, run};
+use crate::process::{command, read_clean_commit, run};
 
 /// The targets are ratios to this commit.
 const BASELINE_COMMIT: &str = "d8e50d61";
@@ -36,10 +36,8 @@ pub(super) struct Args {
 enum Part {
     /// CPU time and memory of `cargo build --release`, and the size of the program
     Release,
-    /// The README's first command until the demo begins, and rebuilds after one changed line
-    Demo,
-    /// The README's second command after the first
-    Tests,
+    /// The README's two commands, and rebuilds after one changed line
+    Development,
     /// Four benchmarks with both release builds
     Speed,
     /// `.ci/run` without a build and without lab images; needs root
@@ -47,21 +45,21 @@ enum Part {
 }
 
 pub(super) fn measure(args: &Args) -> Result<()> {
-    let changes = read_stdout(&mut command_line("git status --porcelain --untracked-files=no"))?;
-    ensure!(changes.is_empty(), "this measures HEAD, so commit these changes first:\n{changes}");
+    let commit = read_clean_commit()?;
     let directory = match &args.directory {
         Some(directory) => std::path::absolute(directory)?,
         None => std::env::home_dir().unwrap_or_default().join(".cache/gantry-bench"),
     };
     let baseline = Checkout::open(&directory, BASELINE_COMMIT)?;
-    let head = Checkout::open(&directory, "HEAD")?;
+    let head = Checkout::open(&directory, &commit)?;
     let checkouts = if args.no_baseline { vec![&head] } else { vec![&baseline, &head] };
     let parts = if args.parts.is_empty() { Part::value_variants() } else { &args.parts };
     for part in parts {
         match part {
             Part::Release => checkouts.iter().try_for_each(|each| each.measure_release())?,
-            Part::Demo => checkouts.iter().try_for_each(|each| each.measure_demo())?,
-            Part::Tests => checkouts.iter().try_for_each(|each| each.measure_tests())?,
+            Part::Development => {
+                checkouts.iter().try_for_each(|each| each.measure_development())?;
+            }
             Part::Speed => compare_speed(&head, &baseline)?,
             Part::Ci => head.measure_ci()?,
         }

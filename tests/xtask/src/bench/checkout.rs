@@ -93,25 +93,17 @@ impl Checkout {
         Ok(self.source().join("target/release"))
     }
 
-    pub(super) fn measure_demo(&self) -> Result<()> {
+    pub(super) fn measure_development(&self) -> Result<()> {
         if self.read(Cost::RebuildModel)?.is_some() {
             return Ok(());
         }
         self.clean("target/debug")?;
         self.write(Cost::Demo, self.time_until_demo_begins()?)?;
+        self.write(Cost::Tests, time(&mut self.command(&self.read_test_command()?))?)?;
         self.write(Cost::RebuildOps, self.time_rebuild("actors/ops/src/lib.rs")?)?;
         self.write(Cost::RebuildModel, self.time_rebuild("actors/model/src/lib.rs")?)?;
         // A later part must not build the changed lines.
         self.reset()
-    }
-
-    pub(super) fn measure_tests(&self) -> Result<()> {
-        if self.read(Cost::Tests)?.is_some() {
-            return Ok(());
-        }
-        self.clean("target/debug")?;
-        self.time_until_demo_begins()?;
-        self.write(Cost::Tests, time(&mut self.command(&self.read_test_command()?))?)
     }
 
     pub(super) fn measure_ci(&self) -> Result<()> {
