@@ -60,15 +60,17 @@ fn check_nic(env: &NodeEnv, kind: HypervisorKind, nic: &Nic) -> Result<(), Unenf
 
 /// Why the node cannot filter the taps of its KVM guests, as the text of an [`Unenforceable`].
 pub(crate) fn find_obstacle(env: &NodeEnv) -> Option<String> {
-    if !is_needed(env) || check_tap_support().is_err() {
+    if !is_needed(env) {
         return None;
     }
     // A script may connect the tap to something that nftables does not see.
-    if let Some(script) = NETWORK_SCRIPTS.iter().find(|script| may_execute(Path::new(script))) {
-        return Some(format!("do not work with the script {script}"));
-    }
-    let has_nft = env.programs.has_program(Path::new(NFT));
-    (!has_nft).then(|| "need the package nftables on the node".to_owned())
+    let obstacle = match NETWORK_SCRIPTS.iter().find(|script| may_execute(Path::new(script))) {
+        Some(script) => format!("do not work with the script {script}"),
+        None if env.programs.has_program(Path::new(NFT)) => return None,
+        None => "need the package nftables on the node".to_owned(),
+    };
+    // This check comes last, because it is the slowest, and most jobs measure their node.
+    check_tap_support().is_ok().then_some(obstacle)
 }
 
 /// Puts the rules of these NICs in place. This must succeed before their taps are created.
