@@ -152,7 +152,7 @@ pub(super) fn plan_hooks(
     let hook_runs = hook
         .iter()
         .flat_map(|hook| hook.planned_runs().map(|(when, node)| (when, node, hook.name)));
-    let config_update = state.master.filter(|_| unit.updates_config());
+    let config_update = state.master.filter(|_| super::updates_config(op));
     let config_update = config_update.map(|master| (HookStage::Changed, master, CONFIG_UPDATE));
     for (when, node, name) in hook_runs.chain(config_update) {
         let scripts = reported_scripts(facts, node, name, when);

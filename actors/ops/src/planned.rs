@@ -17,7 +17,6 @@ use crate::{LockStage, LogicalUnit};
 pub(crate) trait PlannedUnit {
     fn first_locks(&self, state: &ClusterState) -> Result<LockStage, Fault>;
     fn needs_exclusive_node(&self) -> bool;
-    fn updates_config(&self) -> bool;
     fn hook(&self, state: &ClusterState) -> Option<Hook>;
     fn hook_env(&self, states: &HookStates<'_>) -> HookEnv;
     fn steps(&self, done: &[StepRecord]) -> Vec<Step>;
@@ -58,10 +57,6 @@ impl<U: LogicalUnit> PlannedUnit for WithPlan<'_, U> {
 
     fn needs_exclusive_node(&self) -> bool {
         self.unit.needs_exclusive_node(&self.plan)
-    }
-
-    fn updates_config(&self) -> bool {
-        U::UPDATES_CONFIG
     }
 
     fn hook(&self, state: &ClusterState) -> Option<Hook> {
