@@ -1,7 +1,8 @@
 //! The store's on-disk and wire formats.
 //!
 //! These types are versioned and use named fields. openraft's own types are never serialized, and
-//! this crate cannot name them. A test locks the schemas (`tests/it/schema`).
+//! this crate cannot name them. A test locks the schemas of the log, the snapshots, the history and
+//! Raft's messages (`tests/it/schema`).
 
 mod history;
 mod hosted;
