@@ -212,7 +212,7 @@ mod fuzz {
 
     #[test]
     fn any_changed_byte_is_converted_or_refused() {
-        bolero::check!().with_type().with_iterations(300).for_each(|&(at, byte): &(usize, u8)| {
+        bolero::check!().with_type().for_each(|&(at, byte): &(usize, u8)| {
             let mut bytes = CONFIG_3_1.as_bytes().to_vec();
             bytes[at % CONFIG_3_1.len()] = b"0189af\",/"[usize::from(byte) % 9];
             let _either = convert(&String::from_utf8_lossy(&bytes));
