@@ -124,13 +124,16 @@ impl Case {
 
     fn fail_at_every_effect(&self) {
         for victim in [MASTER, PRIMARY, SECONDARY] {
-            for at in shard::select(self.find_effect_failpoints(victim)) {
+            let effects = self.find_effect_failpoints(victim);
+            if victim == MASTER {
+                for at in shard::select(0..effects.len()) {
+                    simulate(self.cut_link(at));
+                }
+            }
+            for at in shard::select(effects) {
                 simulate(self.crash(victim, at, false));
                 simulate(self.crash(victim, at, true));
             }
-        }
-        for at in shard::select(0..self.find_effect_failpoints(MASTER).len()) {
-            simulate(self.cut_link(at));
         }
     }
 }
