@@ -6,7 +6,9 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use crate::process::{command, command_line, read_stdout, run, run_line, target_dir};
+use crate::process::{
+    command, command_line, read_children_cpu_s, read_stdout, run, run_line, target_dir,
+};
 use crate::{build, code_size, lab, test};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -87,8 +89,10 @@ pub(crate) fn run_steps(steps: &[Step]) -> Result<()> {
         let name = step.name();
         println!("\n=== {name}");
         let start = Instant::now();
+        let cpu_before_s = read_children_cpu_s()?;
         let outcome = step.run();
-        times.push(format!("{:5} s  {name}", start.elapsed().as_secs()));
+        let cpu_s = read_children_cpu_s()? - cpu_before_s;
+        times.push(format!("{:5} s {cpu_s:5} s of CPU  {name}", start.elapsed().as_secs()));
         outcome.with_context(|| format!("a step failed; `cargo xtask check {name}` repeats it"))
     });
     println!("\n{}", times.join("\n"));

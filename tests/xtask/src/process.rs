@@ -70,3 +70,14 @@ pub(crate) fn read_clean_commit() -> Result<String> {
     ensure!(changes.is_empty(), "this tests HEAD, so commit these changes first:\n{changes}");
     read_stdout(&mut command_line("git rev-parse HEAD"))
 }
+
+/// Returns the CPU seconds of all children that have been waited for, including their own such
+/// children. A process that detaches itself, like a guest's QEMU, is not counted.
+pub(crate) fn read_children_cpu_s() -> Result<u64> {
+    const TICKS_PER_S: u64 = 100;
+    // proc_pid_stat(5): `cutime` and `cstime` are the 14th and 15th field after the program's name.
+    let stat = std::fs::read_to_string("/proc/self/stat").context("cannot read /proc/self/stat")?;
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    let ticks = fields.skip(13).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
+    Ok(ticks / TICKS_PER_S)
+}
