@@ -6,6 +6,7 @@
 
 mod decoder;
 mod encoder;
+mod mismatch;
 
 use std::cell::RefCell;
 use std::io::{self, Write};
@@ -15,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::encoder::Encoder;
+pub use self::mismatch::Mismatch;
 
 /// Maximum size of an encoded message. Bulk data has its own connection, so the largest real
 /// message is a list of 20,000 instances (about 10 MiB with all columns). A lower limit would
@@ -86,7 +88,7 @@ pub enum CodecError {
         expected: &'static str,
         /// The decoder's error.
         #[source]
-        source: serde::de::value::Error,
+        source: Mismatch,
     },
     /// The value cannot be encoded.
     #[error("cannot encode")]

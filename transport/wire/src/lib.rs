@@ -24,8 +24,8 @@ pub use access::{Access, LOCAL_GROUPS, Role};
 #[doc(hidden)] // for `codec_compiled_here!` and `stored!`
 pub use bytes::Bytes;
 pub use codec::{
-    CodecError, DEPTH_MAX, ELEMENTS_MAX, EMPTY_CONTAINERS_MAX, FRAME_BYTES_MAX, decode, encode,
-    encode_bytes, encode_to,
+    CodecError, DEPTH_MAX, ELEMENTS_MAX, EMPTY_CONTAINERS_MAX, FRAME_BYTES_MAX, Mismatch, decode,
+    encode, encode_bytes, encode_to,
 };
 pub use envelope::{
     BootId, Envelope, Fence, HOPS_MAX, IncarnationId, NodeId, RequestId, SpanId, TraceContext,

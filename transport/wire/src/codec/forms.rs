@@ -182,3 +182,17 @@ fn a_variant_needs_its_name_and_its_content() {
 fn a_number_that_does_not_fit_is_refused() {
     assert_refused::<Vec<Point>>([BTreeMap::from([("x", 256)])], "integer `256`, expected u8");
 }
+
+#[test]
+fn an_error_quotes_only_the_beginning_of_a_long_value() {
+    #[track_caller]
+    fn assert_short<T: DeserializeOwned + Debug>(written: impl Serialize) {
+        let error = decode::<T>(&encode(&written).expect("encodes")).expect_err("another form");
+        let text = ErrorChain(&error).to_string();
+        assert!(text.len() < 5000 && text.ends_with("..."), "{} bytes", text.len());
+    }
+    let long = "ä".repeat(100_000);
+    assert_short::<u8>(&long);
+    assert_short::<Figure>(&long);
+    assert_short::<Vec<Vec<Point>>>([[&long]]);
+}
