@@ -21,6 +21,10 @@ use gantry_wire::Role;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+/// How many replaced keys stay in memory. A key operation takes seconds at most, so it hardly ever
+/// overlaps more than one rotation.
+const REPLACED_KEYS_MAX: usize = 4;
+
 /// The cluster keys of one master candidate.
 pub struct Keyring {
     cluster: LinkCluster,
@@ -28,6 +32,9 @@ pub struct Keyring {
     platform: Platform,
     /// The keys by generation: the current one and, until a rotation is committed, the next one.
     keys: Mutex<BTreeMap<u64, ClusterKey>>,
+    /// Keys that have been removed from the file. An operation that has waited for its thread
+    /// during a rotation still has a state from before it.
+    replaced_keys: Mutex<BTreeMap<u64, ClusterKey>>,
 }
 
 impl Keyring {
@@ -41,7 +48,7 @@ impl Keyring {
         platform: Platform,
     ) -> Result<Self, gantry_link::identity::IdentityError> {
         let keys = Mutex::new(dir.load_cluster_keys()?);
-        Ok(Self { cluster, dir, platform, keys })
+        Ok(Self { cluster, dir, platform, keys, replaced_keys: Mutex::default() })
     }
 
     /// The generation of the newest stored cluster key.
@@ -73,14 +80,21 @@ impl Keyring {
         change(&mut changed);
         if *keys != changed {
             self.dir.save_cluster_keys(&changed).map_err(|error| sign_error(&error))?;
-            *keys = changed;
+            let previous = std::mem::replace(&mut *keys, changed);
+            let mut replaced = self.replaced_keys.lock();
+            replaced.extend(previous.into_iter().filter(|(old, _)| !keys.contains_key(old)));
+            while replaced.len() > REPLACED_KEYS_MAX {
+                replaced.pop_first();
+            }
         }
         Ok(())
     }
 
     fn key(&self, generation: KeyGeneration) -> Result<ClusterKey, SignError> {
         let keys = self.keys.lock();
-        keys.get(&generation.0).cloned().ok_or_else(|| SignError {
+        let replaced = self.replaced_keys.lock();
+        let key = keys.get(&generation.0).or_else(|| replaced.get(&generation.0));
+        key.cloned().ok_or_else(|| SignError {
             reason: format!("this node does not have the cluster key of generation {generation}"),
         })
     }

@@ -184,6 +184,28 @@ fn after_a_key_rotation_only_the_new_key_opens_secrets() {
 }
 
 #[test]
+fn an_operation_that_began_before_a_key_rotation_succeeds_after_it() {
+    simulate(async {
+        let mut fixture = Fixture::with_ca_in_log();
+        let master = fixture.keyring();
+        let other = Fixture::new();
+        let candidate = other.keyring();
+        let before = fixture.state.clone();
+        candidate.accept_key(&master.cluster_key(&before).expect("it has it")).expect("stored");
+
+        fixture.apply_changes(vec![master.create_next_cluster_key(&before).expect("sealed anew")]);
+        master.remove_obsolete_keys(&fixture.state).expect("it can be opened");
+        let new_key = master.cluster_key(&fixture.state).expect("it has it");
+        candidate.accept_key(&new_key).expect("stored");
+
+        fixture.state = before;
+        fixture.certify(&master).expect("the master still has the replaced key");
+        fixture.certify(&candidate).expect("so has a candidate");
+        fixture.certify(&fixture.keyring()).expect_err("it is not on disk any more");
+    });
+}
+
+#[test]
 fn a_candidate_that_received_the_key_can_sign() {
     simulate(async {
         let fixture = Fixture::with_ca_in_log();
