@@ -21,7 +21,21 @@ pub(crate) fn run_tests(args: &Args) -> Result<()> {
     if args.all_failpoints {
         cargo.env("GANTRY_TEST_SHARD", "0/1");
     }
-    run(cargo.args(&args.arguments))
+    run(cargo.args(&args.arguments))?;
+    if args.arguments.is_empty() {
+        print_omissions(args);
+    }
+    Ok(())
+}
+
+/// Cargo's output has thousands of lines, and ends with the result of the last crate only.
+fn print_omissions(args: &Args) {
+    println!("All tests that ran have passed. These did not run:");
+    println!("- tests that need QEMU, root or other tools: `cargo xtask check tool-tests`");
+    println!("- tests that need a lab machine: `cargo xtask lab`");
+    if !args.all_failpoints {
+        println!("- most failpoints of two sweeps: `cargo xtask test --all-failpoints`");
+    }
 }
 
 /// Runs two tests per core, because many tests mostly wait for daemons and guests.
