@@ -14,7 +14,7 @@ const BASELINE_COMMIT: &str = "d8e50d61";
 const SPEED_BENCHMARKS: [&str; 4] = ["control_plane", "remote_ask", "disk_copy", "backups"];
 const CI_SECONDS_MAX: f64 = 30.0 * 60.0;
 
-/// Measure how long HEAD takes to build and to test, beside the baseline commit
+/// Measure how long HEAD takes to build and to test, beside the baseline, commit d8e50d61
 ///
 /// Each commit is cloned and built from nothing. Its figures are kept, so the baseline, which takes
 /// more than an hour, is measured only once. Run nothing else meanwhile. Needs the Debian package
