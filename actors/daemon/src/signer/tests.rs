@@ -163,7 +163,7 @@ fn after_a_key_rotation_only_the_new_key_opens_secrets() {
         let mut fixture = Fixture::with_ca_in_log();
         let demoted = fixture.keyring();
         let keyring = fixture.keyring();
-        let first = keyring.create_next_cluster_key(&fixture.state).expect("sealed anew");
+        let first = keyring.create_next_cluster_key(&fixture.state).expect("resealed");
         let again =
             fixture.keyring().create_next_cluster_key(&fixture.state).expect("with the same key");
         fixture.certify(&keyring).expect("the old key is good until the new one is in the log");
@@ -175,7 +175,7 @@ fn after_a_key_rotation_only_the_new_key_opens_secrets() {
             assert!(error.reason.contains("generation 2"), "{error}");
             fixture.state = before;
         }
-        let change = keyring.create_next_cluster_key(&fixture.state).expect("sealed anew");
+        let change = keyring.create_next_cluster_key(&fixture.state).expect("resealed");
         fixture.apply_changes(vec![change]);
         keyring.remove_obsolete_keys(&fixture.state).expect("it can be opened");
         let contents = std::fs::read_to_string(key_file(&fixture)).expect("the file");
@@ -193,7 +193,7 @@ fn an_operation_that_began_before_a_key_rotation_succeeds_after_it() {
         let before = fixture.state.clone();
         candidate.accept_key(&master.cluster_key(&before).expect("it has it")).expect("stored");
 
-        fixture.apply_changes(vec![master.create_next_cluster_key(&before).expect("sealed anew")]);
+        fixture.apply_changes(vec![master.create_next_cluster_key(&before).expect("resealed")]);
         master.remove_obsolete_keys(&fixture.state).expect("it can be opened");
         let new_key = master.cluster_key(&fixture.state).expect("it has it");
         candidate.accept_key(&new_key).expect("stored");
