@@ -196,3 +196,19 @@ fn only_programs_may_be_executed() {
         assert!(!may_execute(Path::new(path)), "{path}");
     }
 }
+
+/// `spawn` returns in the middle of execve(2). The gap is short, so one round would rarely show it.
+#[tokio::test]
+async fn daemon_shows_its_arguments_as_soon_as_it_is_started() {
+    let directory = tempfile::tempdir().expect("tempdir");
+    let log = directory.path().join("log");
+    for _ in 0..100 {
+        let command = Command::new("/bin/sleep").arg("600");
+        let daemon = RealRunner.spawn_daemon(command, &log).await.expect("starts");
+
+        let arguments = read_command_line(daemon.pid).expect("proc");
+
+        daemon.kill().expect("ours");
+        assert_eq!(arguments.unwrap_or_default(), ["/bin/sleep", "600"]);
+    }
+}

@@ -15,8 +15,8 @@ use nix::unistd::Pid;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Child;
 
-use crate::process::ProcessIdentity;
 use crate::process::command::{Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, tail};
+use crate::process::{ProcessError, ProcessIdentity, read_command_line};
 
 /// How long to keep reading after a program exits while one of its children holds the pipes open.
 /// A shorter time could truncate a pipeline's output; a longer one delays every command that leaves
@@ -25,6 +25,10 @@ const PIPE_GRACE: Duration = Duration::from_secs(1);
 
 /// The size of one read from a pipe: an eighth of Linux's default pipe capacity.
 const READ_BYTES: usize = 8192;
+
+/// How many milliseconds a new child gets to load its program. With fewer, a slow disk would hide
+/// it from a search; more only delay the start of a child that has this process's own arguments.
+const EXEC_POLLS_MAX: u32 = 5_000;
 
 /// Runs external programs.
 pub trait CommandRunner: Send + Sync + 'static {
@@ -84,7 +88,7 @@ impl CommandRunner for RealRunner {
         log: &Path,
     ) -> BoxFuture<'_, Result<ProcessIdentity, CommandError>> {
         let log = log.to_owned();
-        Box::pin(async move { spawn_daemon(&command, &log) })
+        Box::pin(async move { spawn_daemon(&command, &log).await })
     }
 }
 
@@ -170,7 +174,7 @@ pub(crate) fn start_error(command: &Command, source: std::io::Error) -> CommandE
     CommandError::CannotStart { command_line: command.line(), source }
 }
 
-fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, CommandError> {
+async fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, CommandError> {
     let failed = |source| CommandError::CannotStart { command_line: command.line(), source };
     let stdout = OpenOptions::new().create(true).append(true).open(log).map_err(failed)?;
     let stderr = stdout.try_clone().map_err(failed)?;
@@ -181,9 +185,24 @@ fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, Comman
     let pid = child.id().ok_or_else(exited)?;
     // Tokio reaps a dropped child in the background when it exits.
     drop(child);
-    ProcessIdentity::from_pid(pid)
-        .map_err(|error| failed(std::io::Error::other(error)))?
-        .ok_or_else(exited)
+    let proc_failed = |error| failed(std::io::Error::other(error));
+    let process = ProcessIdentity::from_pid(pid).map_err(proc_failed)?.ok_or_else(exited)?;
+    await_exec(&process).await.map_err(proc_failed)?;
+    Ok(process)
+}
+
+/// Waits until /proc shows the arguments of a new child, so that a search by arguments finds it.
+/// `spawn` returns in the middle of execve(2), when it shows none, or still those of this process.
+async fn await_exec(child: &ProcessIdentity) -> Result<(), ProcessError> {
+    let ours = read_command_line(std::process::id())?;
+    for _ in 0..EXEC_POLLS_MAX {
+        let arguments = read_command_line(child.pid)?;
+        if (arguments.is_some() && arguments != ours) || !child.is_alive()? {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    Ok(())
 }
 
 /// Returns an unnamed file in memory. Unlike a pipe, it needs no writer while the program runs.
