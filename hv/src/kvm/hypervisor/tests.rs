@@ -180,11 +180,15 @@ async fn a_guest_whose_directory_is_lost_is_found_by_its_process() {
     let base = tempfile::tempdir().expect("tempdir");
     let dir = RunDir::new(base.path(), record(1).spec.instance);
     let mut process = std::process::Command::new("sh")
-        .args(["-c", "read line", "sh", "-pidfile"])
+        .args(["-c", "echo; read line", "sh", "-pidfile"])
         .arg(dir.pid_file())
+        .stdout(std::process::Stdio::piped())
         .stdin(std::process::Stdio::piped())
         .spawn()
         .expect("runs");
+    // /proc shows its arguments only once the shell has started.
+    let mut output = process.stdout.take().expect("piped");
+    std::io::Read::read_exact(&mut output, &mut [0]).expect("it prints a line");
     let hv = KvmHypervisor::new(KvmConfig::new(base.path()));
     assert!(hv.list().await.expect("lists").unreadable.contains_key(&dir.instance()));
     let found = hv.query(dir.instance()).await;
