@@ -5,6 +5,7 @@
 //! - the [`Hypervisor`] trait, its optional [`Capabilities`], and the [`HypervisorRegistry`] with
 //!   one hypervisor of each kind;
 //! - backends for QEMU ([`kvm`]), Xen ([`xen`]) and containers ([`container`]), and a [`fake`] one;
+//! - the [`network`] backends, which connect the NICs of guests;
 //! - a node's [`Resources`] for guests, and serial consoles ([`ConsoleHub`]);
 //! - the tests that every hypervisor must pass (`conformance`, with the feature `testing`), and the
 //!   guest that they boot ([`test_guest`]).
@@ -25,7 +26,7 @@ pub mod fake;
 pub mod ganeti;
 pub mod kvm;
 mod managed;
-mod nic;
+pub mod network;
 mod password;
 mod registry;
 mod resources;

@@ -8,7 +8,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_model::config::adoption::ADOPTED_EPOCH;
 use gantry_model::config::job_filters::FilterAction;
-use gantry_model::config::{AdminState, Instance, NicMode};
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::ids::NodeUuid;
 use gantry_model::params::{DiskType, HvParams};
 use serde_json::json;
@@ -230,8 +230,7 @@ fn note_instance_changes(
         report.notice(&subject, "it is marked up but does not run, so Gantry will start it");
     }
     let defaults = import.state.defaults_on(instance.primary);
-    let is_routed =
-        |nic| defaults.is_some_and(|defaults| defaults.nic_parameters(nic).mode == NicMode::Routed);
+    let is_routed = |nic| defaults.is_some_and(|defaults| defaults.fill_nic(nic).is_routed());
     if survey.running.contains_key(&instance.uuid) && instance.nics.iter().any(is_routed) {
         report.notice(&subject, "its routed NIC gets another gateway MAC, as in a migration");
     }

@@ -14,7 +14,7 @@ use super::sandbox::{build_start_error, cgroup, main_cgroup, run_cgroup_io};
 use crate::blocking::run_path_io;
 use crate::error::HvError;
 use crate::managed::{Driver, DriverFeatures, DriverState, Guest, ManagedConfig, poll_until};
-use crate::nic::reject_vlans;
+use crate::network::reject_vlans;
 
 /// Timeout for the guest's init script.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);

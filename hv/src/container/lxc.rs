@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Cgroup, Command, Meter, SocketChild};
-use gantry_model::config::{GuestSpec, NicMode};
+use gantry_model::config::GuestSpec;
 use gantry_model::params::{HvParams, HypervisorKind, LxcParams};
 use gantry_model::units::MiB;
 use tokio::io::AsyncWriteExt;
@@ -27,7 +27,7 @@ use crate::managed::{
     BASE_POLL_INTERVAL, ConsolePump, Driver, DriverFeatures, DriverState, Guest, ManagedConfig,
     SHELL, poll_until,
 };
-use crate::nic::{find_program, parse_vlans, tag_uplinks};
+use crate::network::{find_program, parse_vlans, tag_uplinks};
 use crate::socket_reader::read_chunk;
 
 /// The oldest supported LXC version: the first in which the cgroups of a container and of its
@@ -151,7 +151,7 @@ impl Lxc {
             self.veths.nic_setup().check_link(index, nic, mode).await?;
             // LXC gives both ends this MTU, and the bridge would adopt a lower one.
             if veth::veth_name(nic).is_none() {
-                crate::nic::check_mtu(nic, true).await?;
+                crate::network::check_mtu(nic, true).await?;
             }
         }
         let available = Cgroup::controllers();
@@ -312,7 +312,7 @@ impl Driver for Lxc {
         Box::pin(async {
             let params = params(&guest.spec)?;
             for nic in &guest.spec.nics {
-                if nic.nicparams.mode == Some(NicMode::Bridged) {
+                if nic.is_on_linux_bridge() {
                     tag_uplinks(nic).await?;
                 }
             }

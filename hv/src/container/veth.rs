@@ -6,18 +6,18 @@ use std::sync::Arc;
 use gantry_host::CommandRunner;
 use gantry_host::fs::durable;
 use gantry_host::net::netlink::Netlink;
-use gantry_model::config::{Nic, NicMode};
+use gantry_model::config::Nic;
 use tokio::sync::Mutex;
 
 use crate::blocking::run_path_io;
 use crate::error::HvError;
 use crate::managed::Guest;
-use crate::nic::{NicSetup, netlink_error};
+use crate::network::{NicSetup, netlink_error};
 
 /// The name of the NIC's veth device on the node. `None` for bridged NICs, which LXC names.
 pub(super) fn veth_name(nic: &Nic) -> Option<String> {
     let digits = nic.uuid.0.simple().to_string();
-    (nic.nicparams.mode != Some(NicMode::Bridged)).then(|| format!("veth{}", &digits[..11]))
+    (!nic.is_on_linux_bridge()).then(|| format!("veth{}", &digits[..11]))
 }
 
 pub(super) struct Veths {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::adoption::GuestOwner;
-use gantry_model::config::{GuestSpec, NicMode, Volume};
+use gantry_model::config::{GuestSpec, Nic, Volume};
 use gantry_model::params::{HvParams, KvmFlag};
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
@@ -237,7 +237,7 @@ impl KvmHypervisor {
             return Ok(None);
         }
         qemu.keep_guest(has_own).await?;
-        if has_own && spec.nics.iter().any(|nic| nic.nicparams.mode == Some(NicMode::Routed)) {
+        if has_own && spec.nics.iter().any(Nic::is_routed) {
             ganeti.call::<()>(&Call::Route { guest: &guest, tags: &spec.tags }).await?;
         }
         self.kill(spec.instance).await?;
@@ -252,7 +252,7 @@ impl KvmHypervisor {
         qemu.keep_guest(has_other).await?;
         let record = self.with_guest(spec.instance, async |own| Ok(own.record())).await?;
         for (index, nic) in record.spec.nics.iter().enumerate() {
-            if has_record && nic.nicparams.mode == Some(NicMode::Routed) {
+            if has_record && nic.is_routed() {
                 self.nic_setup().connect(&tap_name(nic), &record.spec, index, nic).await?;
             }
         }

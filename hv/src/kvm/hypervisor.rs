@@ -33,7 +33,7 @@ use crate::kvm::lifecycle::watch::{AttachedGuest, parse_exit_signal};
 use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::run_as::ReservedUids;
 use crate::kvm::sandbox::scope::{GuestScopes, clean_up_after_exit};
-use crate::nic::NicSetup;
+use crate::network::NicSetup;
 use crate::resources::{KernelView, Resources};
 use crate::shutdown_timeout::ShutdownDeadline;
 

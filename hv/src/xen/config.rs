@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use gantry_model::config::{DiskMode, GuestSpec, Nic, NicMode};
+use gantry_model::config::{DiskMode, GuestSpec, LinkKind, Nic, NicMode};
 use gantry_model::params::{
     BlockdevPrefix, CpuMask, CpuSet, HvParams, ParamRef, XenDiskType, XenGuestType, XenHvmParams,
     XenPvmParams, XenSoundCard,
@@ -191,14 +191,17 @@ fn format_vif_spec(inputs: &ConfigInputs<'_>, nic: &Nic) -> String {
         vif.push_str(&format!(",ip={ip}"));
     }
     let link = nic.nicparams.link.as_deref().unwrap_or_default();
-    match (nic.nicparams.mode, nic.nicparams.vlan.as_deref().unwrap_or_default()) {
-        (Some(NicMode::Bridged), _) => vif.push_str(&format!(",bridge={link}")),
+    match (
+        nic.nicparams.mode.map(NicMode::link_kind),
+        nic.nicparams.vlan.as_deref().unwrap_or_default(),
+    ) {
+        (Some(LinkKind::Bridge), _) => vif.push_str(&format!(",bridge={link}")),
         // Xen's script wants a dot before the untagged VLAN, which is optional in Ganeti.
-        (Some(NicMode::Openvswitch), vlan) => {
+        (Some(LinkKind::Switch), vlan) => {
             let dot = if vlan.starts_with(|first: char| first.is_ascii_digit()) { "." } else { "" };
             vif.push_str(&format!(",bridge={link}{dot}{vlan}"));
         }
-        (Some(NicMode::Routed) | None, _) => {}
+        (Some(LinkKind::RoutingTable) | None, _) => {}
     }
     match &inputs.spec.hvparams {
         HvParams::XenHvm(params) if params.emulates_nics() => {

@@ -28,7 +28,7 @@ use crate::managed::{
     ConsolePump, Driver, DriverFeatures, DriverState, Guest, ManagedConfig, poll_until,
     pump_terminal,
 };
-use crate::nic::{NicSetup, find_program, reject_vlans};
+use crate::network::{NicSetup, find_program, reject_vlans};
 use crate::resources::{KernelView, Resources};
 
 const XL: [&str; 2] = ["/usr/sbin/xl", "/usr/local/sbin/xl"];

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_model::config::GuestSpec;
 
-use crate::nic::script_environment;
+use crate::network::script_environment;
 
 /// The parent directory of the NIC files. This path is hard-coded in Ganeti's scripts.
 const ROOT: &str = "/run/ganeti/xen-hypervisor/nic";

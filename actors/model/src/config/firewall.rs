@@ -8,7 +8,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 pub use self::rule::{Action, Direction, PortRange, Protocol, Rule, RuleError};
-use super::{Nic, NicMode};
+use super::Nic;
 use crate::names::{NameError, NetworkName, RuleSetName};
 use crate::params::HypervisorKind;
 use crate::text::as_text;
@@ -149,8 +149,8 @@ impl Nic {
         if !matches!(hypervisor, HypervisorKind::Kvm | HypervisorKind::Fake) {
             return Err(Unenforceable(format!("need hypervisor kvm, not {hypervisor}")));
         }
-        if self.nicparams.mode == Some(NicMode::Openvswitch) {
-            return Err(Unenforceable("need mode bridged or routed, not openvswitch".into()));
+        if let Some(mode) = self.nicparams.mode.filter(|mode| mode.features().filter.is_none()) {
+            return Err(Unenforceable(format!("need mode bridged or routed, not {mode}")));
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ pub mod metadata;
 mod network;
 mod network_options;
 mod nic;
+mod nic_mode;
 mod node;
 mod node_change;
 mod node_params;
@@ -52,9 +53,8 @@ pub use instance_settings::{
 pub use master_ip::{InvalidMasterIp, MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings};
 pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};
 pub use network_options::{NetworkOptions, ROUTED_GATEWAY, ROUTED_GATEWAY6};
-pub use nic::{
-    NICS_MAX, Nic, NicError, NicMode, NicOverrides, NicParams, VLAN_MAX, Vlans, parse_mac,
-};
+pub use nic::{NICS_MAX, Nic, NicError, NicOverrides, NicParams, VLAN_MAX, Vlans, parse_mac};
+pub use nic_mode::{LinkKind, ModeFeatures, NicMode, PacketFilter};
 pub use node::{
     JoinOptions, JoinOptionsError, Node, ResourceStates, change_own_parameters, check_states,
     host_of,

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::firewall::NicFirewall;
+use super::nic_mode::{LinkKind, NicMode};
 use crate::ids::{NetworkUuid, NicUuid};
 use crate::params::is_interface;
 
@@ -13,48 +14,6 @@ pub const NICS_MAX: usize = 8;
 
 /// Highest VLAN ID (IEEE 802.1Q; 0 and 4095 are reserved).
 pub const VLAN_MAX: u16 = 4_094;
-
-/// How a node connects an interface.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum NicMode {
-    /// Attached to the bridge that `link` names.
-    #[default]
-    Bridged,
-    /// Reached by a route to the NIC's address, in the routing table that `link` names.
-    Routed,
-    /// Attached to the Open vSwitch bridge that `link` names.
-    Openvswitch,
-}
-
-impl NicMode {
-    pub const ALL: [Self; 3] = [Self::Bridged, Self::Routed, Self::Openvswitch];
-
-    /// The name of the mode in Ganeti.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Bridged => "bridged",
-            Self::Routed => "routed",
-            Self::Openvswitch => "openvswitch",
-        }
-    }
-
-    /// Parses a name that [`Self::as_str`] returns.
-    #[must_use]
-    pub fn from_name(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mode| mode.as_str() == word)
-    }
-}
-
-impl std::fmt::Display for NicMode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(self.as_str())
-    }
-}
 
 /// Why the requested NIC settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,9 +29,9 @@ pub enum NicError {
     BadLink(String),
     #[error("Specified VLAN parameter is invalid : {0:?} is not N, .N, :A:B or .N:A of 1 to 4094")]
     BadVlan(String),
-    /// Routes cannot carry a VLAN tag.
-    #[error("vlan cannot be used with mode routed")]
-    RoutedVlan,
+    /// The mode cannot carry a VLAN tag.
+    #[error("vlan cannot be used with mode {0}")]
+    NoVlans(NicMode),
     #[error("mac {0:?} is not a unicast MAC address such as aa:00:00:12:34:56")]
     BadMac(String),
 }
@@ -98,20 +57,20 @@ impl NicParams {
     /// for defaults, which need no address.
     ///
     /// # Errors
-    /// `NoLink`, `NoAddress`, `BadLink`, `BadVlan` or `RoutedVlan`.
+    /// `NoLink`, `NoAddress`, `BadLink`, `BadVlan` or `NoVlans`.
     pub fn check(&self, ip: Option<IpAddr>, is_nic: bool) -> Result<(), NicError> {
-        match self.mode {
-            NicMode::Bridged | NicMode::Openvswitch if self.link.is_empty() => {
-                return Err(NicError::NoLink(self.mode));
-            }
-            NicMode::Routed if is_nic && ip.is_none() => return Err(NicError::NoAddress),
-            NicMode::Bridged | NicMode::Routed | NicMode::Openvswitch => {}
+        let features = self.mode.features();
+        if features.link.is_interface() && self.link.is_empty() {
+            return Err(NicError::NoLink(self.mode));
+        }
+        if features.needs_address && is_nic && ip.is_none() {
+            return Err(NicError::NoAddress);
         }
         if !self.link.is_empty() && !is_interface(&self.link) {
             return Err(NicError::BadLink(self.link.clone()));
         }
-        if !self.vlan.parse::<Vlans>()?.is_empty() && self.mode == NicMode::Routed {
-            return Err(NicError::RoutedVlan);
+        if !self.vlan.parse::<Vlans>()?.is_empty() && !features.has_vlans {
+            return Err(NicError::NoVlans(self.mode));
         }
         Ok(())
     }
@@ -179,11 +138,12 @@ impl NicOverrides {
     #[must_use]
     pub fn apply_to(&self, defaults: &NicParams) -> NicParams {
         // A routed NIC must not inherit a bridge name as its routing table.
-        let routed = NicParams { mode: NicMode::Routed, link: String::new(), vlan: String::new() };
-        let becomes_routed = self.mode == Some(NicMode::Routed) && defaults.mode != NicMode::Routed;
-        let defaults = if becomes_routed { &routed } else { defaults };
+        let mode = self.mode.unwrap_or(defaults.mode);
+        let inherits = mode == defaults.mode || mode.link_kind().is_interface();
+        let empty = NicParams { mode, link: String::new(), vlan: String::new() };
+        let defaults = if inherits { defaults } else { &empty };
         NicParams {
-            mode: self.mode.unwrap_or(defaults.mode),
+            mode,
             link: self.link.clone().unwrap_or_else(|| defaults.link.clone()),
             vlan: self.vlan.clone().unwrap_or_else(|| defaults.vlan.clone()),
         }
@@ -219,6 +179,18 @@ pub struct Nic {
 }
 
 impl Nic {
+    /// Whether the node reaches the guest by routes to its addresses. The mode must be filled in.
+    #[must_use]
+    pub fn is_routed(&self) -> bool {
+        self.nicparams.mode.is_some_and(|mode| mode.link_kind() == LinkKind::RoutingTable)
+    }
+
+    /// Whether the NIC is a port of a Linux bridge. The mode must be filled in.
+    #[must_use]
+    pub fn is_on_linux_bridge(&self) -> bool {
+        self.nicparams.mode.is_some_and(|mode| mode.link_kind().is_linux_bridge())
+    }
+
     /// The NIC's addresses: at most one of each family, IPv4 first.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.ip.into_iter().chain(self.ip6)

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use gantry_hv::kvm::tap_name;
 use gantry_model::config::firewall::{Action, AntiSpoof, Direction, Protocol, Rule};
-use gantry_model::config::{Nic, NicMode, Vlans};
+use gantry_model::config::{Nic, PacketFilter, Vlans};
 use gantry_model::ids::NodeUuid;
 
 /// The families of the tables for bridged and for routed NICs.
@@ -38,7 +38,9 @@ impl Ruleset {
         let mut bridge = Table::new(include_str!("bridge.nft"));
         let mut inet = Table::new(include_str!("inet.nft"));
         for nic in &nics {
-            if nic.nicparams.mode == Some(NicMode::Routed) {
+            if nic.nicparams.mode.and_then(|mode| mode.features().filter)
+                == Some(PacketFilter::Inet)
+            {
                 inet.add_nic(nic);
             } else {
                 bridge.add_nic(nic);

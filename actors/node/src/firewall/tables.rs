@@ -7,7 +7,7 @@ use std::time::Duration;
 use gantry_host::fs::durable;
 use gantry_host::{Command, CommandError};
 use gantry_hv::kvm::tap_name;
-use gantry_model::config::{Nic, NicMode};
+use gantry_model::config::Nic;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NicUuid};
 use gantry_model::params::HypervisorKind;
@@ -205,9 +205,8 @@ async fn is_in_kernel(env: &NodeEnv, version: &str) -> bool {
 /// Makes the bridge learn MAC addresses only from frames that anti-spoofing has accepted.
 async fn prepare_bridge(env: &NodeEnv, nic: &Nic) -> Result<(), Fault> {
     let bridge = nic.nicparams.link.as_deref().unwrap_or_default();
-    let is_bridged = nic.nicparams.mode == Some(NicMode::Bridged);
     // The hypervisor reports a missing bridge.
-    if !is_bridged || !nic.firewall.checks_source() || is_absent(bridge) {
+    if !nic.is_on_linux_bridge() || !nic.firewall.checks_source() || is_absent(bridge) {
         return Ok(());
     }
     let args = ["link", "set", "dev", bridge, "type", "bridge", "no_linklocal_learn", "1"];

@@ -12,7 +12,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::firewall::{
     ASSIGNED_SETS_MAX, AntiSpoof, RULES_MAX, Rule, RuleSetInfo, Unenforceable,
 };
-use gantry_model::config::{Instance, Nic};
+use gantry_model::config::{Instance, Nic, NicMode};
 use gantry_model::errors::Fault;
 use gantry_model::names::RuleSetName;
 use gantry_model::opcodes::{IpChoice, NicRequest};
@@ -121,11 +121,13 @@ fn describe(state: &ClusterState, name: &RuleSetName) -> Result<RuleSetInfo, Fau
     Ok(RuleSetInfo { name: name.clone(), rules, networks, interfaces })
 }
 
-/// Refuses to switch the NICs that `is_affected` selects to Open vSwitch if one of them is
-/// filtered, because its guest could not start any more. `field` names the setting in the error.
-pub(crate) fn check_switch_to_openvswitch(
+/// Refuses to switch the NICs that `is_affected` selects to a mode without a packet filter if one of
+/// them is filtered, because its guest could not start any more.
+/// `field` names the setting in the error.
+pub(crate) fn check_loss_of_filter(
     state: &ClusterState,
     field: &str,
+    mode: NicMode,
     is_affected: impl Fn(&Instance, &Nic) -> bool,
 ) -> Result<(), Fault> {
     let is_filtered =
@@ -137,7 +139,7 @@ pub(crate) fn check_switch_to_openvswitch(
         return Ok(());
     };
     Err(crate::wrong_state(format!(
-        "{field}: antispoof and firewall rules do not work with openvswitch; first turn them off \
+        "{field}: antispoof and firewall rules do not work with {mode}; first turn them off \
          for these instances: {names}"
     )))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Disk, Instance, Network, Nic, NicMode, NicParams};
+use gantry_model::config::{Disk, Instance, Network, Nic, NicParams};
 use gantry_model::names::InstanceName;
 use gantry_model::params::ParameterSet as _;
 
@@ -136,10 +136,10 @@ impl HookEnv {
         if let Some(nic_name) = &nic.name {
             env = env.set(name("NAME"), nic_name);
         }
-        match params.mode {
-            NicMode::Bridged | NicMode::Openvswitch => env.set(name("BRIDGE"), &params.link),
-            NicMode::Routed => env,
+        if params.mode.link_kind().is_interface() {
+            env = env.set(name("BRIDGE"), &params.link);
         }
+        env
     }
 
     fn with_disk(self, disk: &Disk) -> Self {

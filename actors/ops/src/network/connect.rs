@@ -2,7 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Address, Nic, NicMode, NicParams, Node};
+use gantry_model::config::{Address, LinkKind, Nic, NicParams, Node};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -38,16 +38,16 @@ fn check_replacement(
     new: &NicParams,
 ) -> Result<Option<String>, Fault> {
     let network = &plan.network;
-    let is_routed = new.mode == NicMode::Routed;
+    let features = new.mode.features();
     let communication_network = guest::cluster(state)?.settings.communication_network.as_ref();
-    if !is_routed && communication_network == Some(&network.name) {
+    if features.link != LinkKind::RoutingTable && communication_network == Some(&network.name) {
         return Err(wrong_input(format!(
             "network_mode: {} is the network for instance communication, which must be routed",
             network.name
         )));
     }
-    if new.mode == NicMode::Openvswitch {
-        firewall::check_switch_to_openvswitch(state, "network_mode", |instance, nic| {
+    if features.filter.is_none() {
+        firewall::check_loss_of_filter(state, "network_mode", new.mode, |instance, nic| {
             nic.network == Some(network.uuid)
                 && state.group_of(instance.primary) == Some(plan.group.uuid)
         })?;
@@ -59,7 +59,7 @@ fn check_replacement(
         if nics().next().is_some() {
             users.push(&instance.name);
         }
-        if is_routed && nics().any(|nic| nic.addresses().next().is_none()) {
+        if features.needs_address && nics().any(|nic| nic.addresses().next().is_none()) {
             without_address.push(&instance.name);
         }
     }
@@ -78,7 +78,7 @@ fn bridge_query(op: &NetworkConnect, state: &ClusterState) -> Option<FactQuery> 
     let hypervisors = &state.cluster.as_ref()?.enabled_hypervisors;
     let has_real_guests = hypervisors.iter().any(|kind| *kind != HypervisorKind::Fake);
     let check = HealthCheck { bridges: vec![op.network_link.clone()], ..HealthCheck::default() };
-    (has_real_guests && op.network_mode != NicMode::Routed)
+    (has_real_guests && op.network_mode.link_kind().is_interface())
         .then(|| FactQuery::HealthCheck(Box::new(check)))
 }
 

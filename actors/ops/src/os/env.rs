@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
 use gantry_model::config::os::parameter_variable;
-use gantry_model::config::{Instance, NicMode};
 use gantry_model::errors::Fault;
 use gantry_model::params::{ParamRef, ParameterSet as _};
 use gantry_model::units::Timestamp;
@@ -82,7 +82,10 @@ pub(super) fn build_instance_env(
         env.set_optional(name("IP"), nic.ip);
         env.set_optional(name("IP6"), nic.ip6);
         env.set_optional(name("LINK"), link);
-        env.set_optional(name("BRIDGE"), link.filter(|_| params.mode == NicMode::Bridged));
+        env.set_optional(
+            name("BRIDGE"),
+            link.filter(|_| params.mode.link_kind().is_linux_bridge()),
+        );
         env.set_optional(name("FRONTEND_TYPE"), frontend("nic_type"));
         let network = nic.network.and_then(|network| state.networks.get(&network));
         for (part, value) in network.into_iter().flat_map(|network| network.script_variables()) {

@@ -8,7 +8,7 @@ use gantry_engine::query::ObservedState;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::Lookup;
 use gantry_model::config::drills::drill_copy_name;
-use gantry_model::config::{Cluster, Disk, DiskTemplate, Instance, NicMode, Node, Volume};
+use gantry_model::config::{Cluster, Disk, DiskTemplate, Instance, Node, Volume};
 use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::messages::Report;
@@ -102,7 +102,7 @@ pub fn build_health_checks(
         let is_real = instance.hypervisor() != HypervisorKind::Fake;
         let Some((group, defaults)) = group.filter(|_| is_real) else { continue };
         let nics = instance.nics.iter().map(|nic| defaults.nic_parameters(nic));
-        let links = nics.filter(|nic| nic.mode != NicMode::Routed).map(|nic| nic.link);
+        let links = nics.filter(|nic| nic.mode.link_kind().is_interface()).map(|nic| nic.link);
         bridges.entry(group).or_default().extend(links);
     }
     for detached in state.detached.values() {

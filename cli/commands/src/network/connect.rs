@@ -6,7 +6,6 @@ use gantry_framework::jobs::run_job;
 use gantry_framework::options::JobArgs;
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::nic::parse_nic_overrides;
-use gantry_model::config::NicMode;
 use gantry_model::names::{GroupName, NetworkName};
 use gantry_model::opcodes::NetworkConnect;
 
@@ -40,7 +39,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     // Without -N, the command only connects further groups, and must not reset the others.
     let replace = args.nic_parameters.is_some();
     let mut overrides = parse_nic_overrides(&args.nic_parameters.unwrap_or_default().0)?;
-    if overrides.mode == Some(NicMode::Routed) {
+    if overrides.mode.is_some_and(|mode| !mode.link_kind().is_interface()) {
         // In routed mode the link is a routing table, so do not inherit the cluster's bridge.
         overrides.link.get_or_insert_default();
     }

@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use gantry_model::config::machine::{Attachment, Board, PciAddress};
-use gantry_model::config::{
-    Address, GuestSpec, Nic, NicMode, ROUTED_GATEWAY, ROUTED_GATEWAY6, Subnet,
-};
+use gantry_model::config::{Address, GuestSpec, Nic, ROUTED_GATEWAY, ROUTED_GATEWAY6, Subnet};
 use serde_json::{Value, json};
 
 /// The script variables of a network.
@@ -78,8 +76,7 @@ fn nic_name(board: &Board, attachment: Attachment) -> String {
 /// Returns `None` if the prefix of `ip` is not known, as on a bridge without a network.
 fn static_address(nic: &Nic, network: Option<&Variables>, ip: IpAddr) -> Option<StaticAddress> {
     let Some(network) = network else {
-        let is_routed = nic.nicparams.mode == Some(NicMode::Routed);
-        return is_routed.then_some(StaticAddress {
+        return nic.is_routed().then_some(StaticAddress {
             ip,
             prefix_len: if ip.is_ipv6() { 128 } else { 32 },
             gateway: Some(if ip.is_ipv6() { ROUTED_GATEWAY6 } else { ROUTED_GATEWAY }),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::net::netlink::Netlink;
 use gantry_host::{Command, check_tap_support, may_execute};
-use gantry_model::config::{Nic, NicMode, RateLimits};
+use gantry_model::config::{Nic, RateLimits};
 use gantry_model::params::{KvmParams, NicType};
 use gantry_wire::ErrorChain;
 
@@ -18,7 +18,7 @@ use super::records::GuestRecord;
 use crate::error::HvError;
 use crate::kvm::cmdline::invalid;
 use crate::kvm::cmdline::netdev::{NetdevBackend, n_queues, tap_name};
-use crate::nic::{
+use crate::network::{
     IP_PROGRAMS, NETWORK_TIMEOUT, NicSetup, find_program, netlink_error, network_command_error,
     reject_vlans,
 };
@@ -112,7 +112,7 @@ impl NicSetup<'_> {
         routes: Routes,
     ) -> Result<(), HvError> {
         for (nic_idx, (nic, backend)) in guest.spec.nics.iter().zip(backends).enumerate() {
-            if routes == Routes::Deferred && nic.nicparams.mode == Some(NicMode::Routed) {
+            if routes == Routes::Deferred && nic.is_routed() {
                 self.remove_tap(nic).await?;
                 self.add_tuntap(nic, params, guest.isolation.user()).await?;
             } else {

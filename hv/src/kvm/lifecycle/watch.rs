@@ -27,7 +27,7 @@ use crate::kvm::qmp::machine::{AddFd, DisplayProtocol, Getfd, RunState, SystemWa
 use crate::kvm::qmp::{QmpClient, QmpCommand, QmpEvent};
 use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::scope::clean_up_after_exit;
-use crate::nic::NicSetup;
+use crate::network::NicSetup;
 
 /// How long QEMU may take to exit after its monitor has closed, which is normally milliseconds. A
 /// higher value only delays the first reconnect to a QEMU that keeps running.

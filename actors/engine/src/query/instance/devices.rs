@@ -1,6 +1,6 @@
 //! Query fields for an instance's disks and NICs, both as lists and by index.
 
-use gantry_model::config::{Disk, Instance, Nic, NicMode, NicParams};
+use gantry_model::config::{Disk, Instance, Nic, NicParams};
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ fn list_nicparams(
 
 /// Returns the link if the NIC is bridged.
 fn bridge(params: NicParams) -> Option<String> {
-    (params.mode == NicMode::Bridged).then_some(params.link)
+    params.mode.link_kind().is_linux_bridge().then_some(params.link)
 }
 
 /// Returns the parameters that are set on the NIC itself.

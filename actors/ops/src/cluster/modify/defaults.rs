@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Cluster, NicMode, NicParams};
+use gantry_model::config::{Cluster, NicParams};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::ClusterSetParams;
 
@@ -71,8 +71,8 @@ fn check_os_hvparams(state: &ClusterState, old: &Cluster, new: &Cluster) -> Resu
 
 /// Checks the NICs without a network, which inherit the new mode and link unless they set them.
 fn check_nics(state: &ClusterState, defaults: &NicParams) -> Result<(), Fault> {
-    if defaults.mode == NicMode::Openvswitch {
-        firewall::check_switch_to_openvswitch(state, "nicparams", |_, nic| {
+    if defaults.mode.features().filter.is_none() {
+        firewall::check_loss_of_filter(state, "nicparams", defaults.mode, |_, nic| {
             nic.network.is_none() && nic.nicparams.mode.is_none()
         })?;
     }

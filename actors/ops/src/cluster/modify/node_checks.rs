@@ -3,7 +3,7 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::PORT_FIRST;
-use gantry_model::config::{Cluster, Defaults, GuestSpec, Nic, NicMode, Node};
+use gantry_model::config::{Cluster, Defaults, GuestSpec, Nic, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use gantry_model::names::InstanceName;
@@ -102,7 +102,7 @@ fn probe_spec(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         })
     });
     // A routed interface needs the address of an instance.
-    let nic = nic.filter(|nic| nic.nicparams.mode != Some(NicMode::Routed));
+    let nic = nic.filter(|nic| !nic.is_routed());
     if (change.is_none() && nic.is_none())
         || !cluster.enabled_hypervisors.contains(&HypervisorKind::Kvm)
     {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::memory::MemoryReservations;
-use gantry_model::config::{Defaults, DiskMode, DiskTemplate, Instance, NicMode, NicParams, Node};
+use gantry_model::config::{Defaults, DiskMode, DiskTemplate, Instance, NicParams, Node};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::opcodes::{InstanceCreate, IpChoice};
 use gantry_model::params::HypervisorKind;
@@ -187,7 +187,7 @@ fn nic_json(
     if let Some(network) = network {
         nic["network"] = json!(network);
     }
-    if params.mode == NicMode::Bridged {
+    if params.mode.link_kind().is_linux_bridge() {
         nic["bridge"] = json!(params.link);
     }
     nic

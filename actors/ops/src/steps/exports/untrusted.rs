@@ -7,7 +7,7 @@
 use gantry_model::config::exports::section::{HYPERVISOR, HYPERVISOR_DEFAULTS, OS};
 use gantry_model::config::exports::{ExportConfig, FoundExport};
 use gantry_model::config::images::image_name_of;
-use gantry_model::config::{Cluster, NicMode, OrDefault};
+use gantry_model::config::{Cluster, LinkKind, OrDefault};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{
@@ -124,7 +124,8 @@ pub(super) fn check_routes(
 ) -> Result<(), Fault> {
     for (index, nic) in nics.iter().enumerate() {
         let mode = nic.mode.and_then(OrDefault::into_own).unwrap_or(cluster.nicparams.mode);
-        let is_routed = mode == NicMode::Routed && nic.requested_network().is_none();
+        let is_routed =
+            mode.link_kind() == LinkKind::RoutingTable && nic.requested_network().is_none();
         let given = requested.nics.get(index).cloned().unwrap_or_default();
         for (key, choice, given) in [("ip", nic.ip, given.ip), ("ip6", nic.ip6, given.ip6)] {
             if let Some(IpChoice::Address(ip)) = choice

@@ -4,7 +4,7 @@ use gantry_model::config::disks::{
     ACCESS, GANETI_METADATA_SIZE, NewDisk, PORT_FIRST, PROVIDER, SharedSecret,
 };
 use gantry_model::config::{
-    AdminState, Defaults, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, Nic, NicMode,
+    AdminState, Defaults, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, Nic,
 };
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::params::HypervisorKind;
@@ -180,7 +180,7 @@ impl<'a> Exporter<'a> {
 
 fn export_nic(nic: &Nic, defaults: Defaults<'_>) -> format::Nic {
     // Ganeti would fill these in from the cluster's defaults.
-    let inherits_otherwise = nic.network.is_some() || nic.nicparams.mode == Some(NicMode::Routed);
+    let inherits_otherwise = nic.network.is_some() || nic.is_routed();
     let Nic { uuid, mac, ip, name, network, nicparams, .. } =
         if inherits_otherwise { defaults.fill_nic(nic) } else { nic.clone() };
     format::Nic { uuid, mac, ip, name, network, nicparams }

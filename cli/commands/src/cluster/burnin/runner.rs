@@ -10,7 +10,7 @@ use gantry_framework::jobs::{run_many_jobs, run_quietly};
 use gantry_framework::options::{OpOptions, SubmitArgs};
 use gantry_framework::parse::params::parse_hypervisor_overrides;
 use gantry_htools::http_get;
-use gantry_model::config::{DiskTemplate, NicMode};
+use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{BackupQuery, OpRequest};
 use gantry_model::params::{HvOverrides, RawHvParams};
@@ -109,7 +109,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
         return Err(CommandError::argument(text).hint("choose names that are not in use"));
     }
     let hvparams = json!(overrides.as_ref().map(RawHvParams::from).unwrap_or_default());
-    let is_routed = cluster.nicparams.mode == NicMode::Routed;
+    let is_routed = cluster.nicparams.mode.features().needs_address;
     Ok(Setup { args, nodes, hypervisor, hvparams, osparams, ext_params, is_routed })
 }
 

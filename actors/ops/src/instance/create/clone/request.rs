@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{ACCESS, Backing, DiskKind};
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
-use gantry_model::config::{Disk, DiskTemplate, Instance, Nic, NicMode, OrDefault, OrNone};
+use gantry_model::config::{Disk, DiskTemplate, Instance, Nic, OrDefault, OrNone};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::{DiskRequest, InstanceClone, InstanceCreate, IpChoice, NicRequest};
@@ -151,10 +151,10 @@ fn nic_requests(
         }
         let merged = merge_nic(inherited, requested, false);
         let mode = merged.mode.and_then(OrDefault::into_own).unwrap_or(default_mode);
-        let is_routed = mode == NicMode::Routed && merged.requested_network().is_none();
+        let needs_address = mode.features().needs_address && merged.requested_network().is_none();
         let has_address =
             [merged.ip, merged.ip6].into_iter().flatten().any(|ip| ip != IpChoice::None);
-        if is_routed && !has_address {
+        if needs_address && !has_address {
             return Err(wrong_input(format!(
                 "interface {index} is routed, so the clone needs an address of its own; add --net \
                  {index}:ip=ADDRESS"

@@ -3,10 +3,13 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use gantry_host::net::netlink::{Link, MAIN_TABLE, Netlink, resolve_routing_table};
-use gantry_model::config::{GuestSpec, Nic, ROUTED_GATEWAY6};
+use futures_util::future::BoxFuture;
+use gantry_host::CommandRunner;
+use gantry_host::net::netlink::{MAIN_TABLE, Netlink, resolve_routing_table};
+use gantry_model::config::{Nic, ROUTED_GATEWAY6};
 
-use super::{link_name, netlink_error};
+use super::links::{link_name, netlink_error};
+use super::{NetworkBackend, Port};
 use crate::blocking::run_path_io;
 use crate::error::{HvError, invalid};
 
@@ -23,6 +26,32 @@ const IPV6_SETTINGS: [[&str; 3]; 3] = [
     ["ipv6/neigh", "proxy_delay", "0"],
 ];
 
+pub(super) struct Routed;
+
+impl NetworkBackend for Routed {
+    fn check<'a>(
+        &'a self,
+        _runner: &'a dyn CommandRunner,
+        nic_idx: usize,
+        nic: &'a Nic,
+    ) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(async move { check(nic_idx, nic) })
+    }
+
+    fn attach<'a>(&'a self, port: Port<'a>) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(connect(port))
+    }
+
+    fn detach<'a>(
+        &'a self,
+        _runner: &'a dyn CommandRunner,
+        name: &'a str,
+        nic: &'a Nic,
+    ) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(disconnect(name, nic))
+    }
+}
+
 fn resolve_table(nic: &Nic) -> Result<u32, HvError> {
     let accepted = "a routing table of this node: main, a number, or a name in rt_tables";
     match link_name(nic) {
@@ -31,7 +60,7 @@ fn resolve_table(nic: &Nic) -> Result<u32, HvError> {
     }
 }
 
-pub(super) fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
+fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
     if nic.addresses().next().is_none() {
         return Err(invalid(
             "ip",
@@ -42,28 +71,19 @@ pub(super) fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
     resolve_table(nic).map(drop)
 }
 
-pub(super) async fn connect(
-    netlink: &Netlink,
-    port: &Link,
-    spec: &GuestSpec,
-    nic: &Nic,
-) -> Result<(), HvError> {
-    if let Some(mtu) = nic.mtu {
-        netlink.set_mtu(port, mtu).await.map_err(netlink_error("set the MTU of", &port.name))?;
+async fn connect(port: Port<'_>) -> Result<(), HvError> {
+    if let Some(mtu) = port.nic.mtu {
+        let to_error = netlink_error("set the MTU of", &port.link.name);
+        port.netlink.set_mtu(port.link, mtu).await.map_err(to_error)?;
     }
-    for ip in nic.addresses() {
-        route_address(netlink, port, spec, nic, ip).await?;
+    for ip in port.nic.addresses() {
+        route_address(port, ip).await?;
     }
     Ok(())
 }
 
-async fn route_address(
-    netlink: &Netlink,
-    port: &Link,
-    spec: &GuestSpec,
-    nic: &Nic,
-    ip: IpAddr,
-) -> Result<(), HvError> {
+async fn route_address(port: Port<'_>, ip: IpAddr) -> Result<(), HvError> {
+    let Port { link: port, nic, network, netlink, .. } = port;
     let tap = &port.name;
     let table = resolve_table(nic)?;
     let to_error = netlink_error("route to", tap);
@@ -83,7 +103,7 @@ async fn route_address(
         run_path_io("write", path, move |path| std::fs::write(path, value)).await?;
     }
     // Unlike ARP, neighbour discovery is only proxied for the addresses in a list.
-    let gateway = match nic.network.and_then(|network| spec.networks.get(&network)) {
+    let gateway = match network {
         Some(network) => network.get("NETWORK_GATEWAY6").and_then(|text| text.parse().ok()),
         None => Some(ROUTED_GATEWAY6),
     };
@@ -93,7 +113,7 @@ async fn route_address(
     Ok(())
 }
 
-pub(super) async fn disconnect(tap: &str, nic: &Nic) -> Result<(), HvError> {
+async fn disconnect(tap: &str, nic: &Nic) -> Result<(), HvError> {
     let to_error = netlink_error("remove the routing rule of", tap);
     for ip in nic.addresses() {
         Netlink::open().map_err(&to_error)?.remove_rules(tap, ip).await.map_err(&to_error)?;

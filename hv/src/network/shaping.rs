@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use gantry_host::Command;
 use gantry_model::config::RateLimits;
 
-use super::{NETWORK_TIMEOUT, NicSetup, find_program};
+use super::NicSetup;
+use super::links::{NETWORK_TIMEOUT, find_program};
 use crate::error::HvError;
 
 /// Where iproute2's `tc` may be installed.

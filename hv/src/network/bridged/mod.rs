@@ -2,11 +2,35 @@
 
 use std::io;
 
+use futures_util::future::BoxFuture;
+use gantry_host::CommandRunner;
 use gantry_host::net::netlink::{Link, LinkKind, Netlink};
 use gantry_model::config::{Nic, Vlans};
 
-use super::{link_name, netlink_error, parse_vlans, reject_vlans, require_link};
+use super::links::{check_mtu, link_name, netlink_error, parse_vlans, reject_vlans, require_link};
+use super::{NetworkBackend, Port};
 use crate::error::{HvError, invalid};
+
+pub(super) struct Bridged;
+
+impl NetworkBackend for Bridged {
+    fn check<'a>(
+        &'a self,
+        _runner: &'a dyn CommandRunner,
+        nic_idx: usize,
+        nic: &'a Nic,
+    ) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(async move {
+            check_bridge(nic_idx, nic).await?;
+            // The port gets the MTU of its bridge, because a lower one would lower the bridge's.
+            check_mtu(nic, false).await
+        })
+    }
+
+    fn attach<'a>(&'a self, port: Port<'a>) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(connect(port.netlink, port.link, port.nic))
+    }
+}
 
 /// Returns the ports of a bridge that do not lead to a guest or a container.
 fn uplinks<'a>(links: &'a [Link], bridge: &'a Link) -> impl Iterator<Item = &'a Link> {
@@ -19,7 +43,7 @@ fn uplinks<'a>(links: &'a [Link], bridge: &'a Link) -> impl Iterator<Item = &'a 
     links.iter().filter(move |port| port.controller == Some(bridge.index) && !leads_to_guest(port))
 }
 
-pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
+async fn check_bridge(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
     let name = link_name(nic);
     let to_error = netlink_error("inspect", name);
     let netlink = Netlink::open().map_err(&to_error)?;
@@ -58,7 +82,7 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
 }
 
 /// Adds a port to the NIC's bridge. It is brought up last, so that no frame enters the wrong VLAN.
-pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
+async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
     let bridge = require_link(netlink, link_name(nic)).await?;
     // Set the MTU first, because a bridge adopts the lowest MTU of its ports.
     netlink.set_mtu(port, bridge.mtu).await.map_err(netlink_error("set the MTU of", &port.name))?;

@@ -1,0 +1,129 @@
+//! The modes of a NIC, and what each one means outside the node's network backend.
+//!
+//! Code asks for a mode's [`ModeFeatures`] instead of comparing the mode, so that a new mode is
+//! treated correctly everywhere once it has its row here.
+
+use serde::{Deserialize, Serialize};
+
+/// How a node connects an interface.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum NicMode {
+    /// Attached to the bridge that `link` names.
+    #[default]
+    Bridged,
+    /// Reached by a route to the NIC's address, in the routing table that `link` names.
+    Routed,
+    /// Attached to the Open vSwitch bridge that `link` names.
+    Openvswitch,
+}
+
+impl NicMode {
+    pub const ALL: [Self; 3] = [Self::Bridged, Self::Routed, Self::Openvswitch];
+
+    /// The name of the mode in Ganeti.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Bridged => "bridged",
+            Self::Routed => "routed",
+            Self::Openvswitch => "openvswitch",
+        }
+    }
+
+    /// What the master, the firewall and the hypervisors need to know about the mode.
+    #[must_use]
+    pub fn features(self) -> ModeFeatures {
+        match self {
+            Self::Bridged => ModeFeatures {
+                link: LinkKind::Bridge,
+                needs_address: false,
+                has_vlans: true,
+                filter: Some(PacketFilter::Bridge),
+            },
+            Self::Routed => ModeFeatures {
+                link: LinkKind::RoutingTable,
+                needs_address: true,
+                has_vlans: false,
+                filter: Some(PacketFilter::Inet),
+            },
+            Self::Openvswitch => ModeFeatures {
+                link: LinkKind::Switch,
+                needs_address: false,
+                has_vlans: true,
+                filter: None,
+            },
+        }
+    }
+
+    /// What the parameter `link` names in this mode.
+    #[must_use]
+    pub fn link_kind(self) -> LinkKind {
+        self.features().link
+    }
+
+    /// Parses a name that [`Self::as_str`] returns.
+    #[must_use]
+    pub fn from_name(word: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mode| mode.as_str() == word)
+    }
+}
+
+impl std::fmt::Display for NicMode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// The properties of a [`NicMode`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ModeFeatures {
+    pub link: LinkKind,
+    /// Whether a NIC cannot work without an IP address in the configuration.
+    pub needs_address: bool,
+    /// Whether the parameter `vlan` may be set.
+    pub has_vlans: bool,
+    /// `None` if anti-spoofing and rule sets cannot be enforced.
+    pub filter: Option<PacketFilter>,
+}
+
+/// What the parameter `link` of a NIC names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkKind {
+    /// A Linux bridge that the operator has created.
+    Bridge,
+    /// An Open vSwitch bridge that the operator has created.
+    Switch,
+    /// A routing table; an empty link is the main one.
+    RoutingTable,
+}
+
+impl LinkKind {
+    /// Whether the link is a network interface of the node.
+    #[must_use]
+    pub fn is_interface(self) -> bool {
+        match self {
+            Self::Bridge | Self::Switch => true,
+            Self::RoutingTable => false,
+        }
+    }
+
+    /// Whether the link is a Linux bridge, to which other programs can add ports too.
+    #[must_use]
+    pub fn is_linux_bridge(self) -> bool {
+        match self {
+            Self::Bridge => true,
+            Self::Switch | Self::RoutingTable => false,
+        }
+    }
+}
+
+/// The nftables family that sees the packets of a NIC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PacketFilter {
+    Bridge,
+    Inet,
+}
