@@ -4,6 +4,8 @@
 //! rest of Gantry may know about a mode is in its `ModeFeatures`.
 
 mod bridged;
+#[cfg(any(test, feature = "testing"))]
+pub mod conformance;
 mod contract;
 mod links;
 mod openvswitch;

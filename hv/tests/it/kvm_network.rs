@@ -3,9 +3,8 @@
 //! covers: C221 H48 H49 H65 H145 H153 H154
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use gantry_host::{Command, CommandRunner, RealRunner, check_tap_support};
+use gantry_host::{Command, CommandRunner, RealRunner};
 use gantry_hv::conformance::Fixture;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
 use gantry_hv::{Hotplug, Hypervisor, NewDevice, Pause};
@@ -15,31 +14,7 @@ use gantry_model::params::KvmParams;
 use uuid::Uuid;
 
 use crate::kvm_fixture::KvmFixture;
-
-/// An environment variable that is set in the process inside the namespace.
-const IN_NAMESPACE_ENV: &str = "GANTRY_TEST_NETNS";
-
-const TEST_TIMEOUT: Duration = Duration::from_secs(180);
-
-/// Runs `test` again in a new network namespace. Returns true in the process that is inside.
-async fn run_in_namespace(test: &str) -> bool {
-    if std::env::var_os(IN_NAMESPACE_ENV).is_some() {
-        return true;
-    }
-    check_tap_support().expect("this user can create taps");
-    let test_binary = std::env::current_exe().expect("has a path");
-    // sysfs shows the interfaces of the namespace in which it was mounted.
-    let script = "mount -t sysfs sysfs /sys && exec \"$0\" --exact --ignored \"$1\"";
-    let command = Command::new("/usr/bin/unshare")
-        .args(["--net", "--mount", "/bin/sh", "-c", script])
-        .arg(test_binary)
-        .arg(format!("kvm_network::{test}"))
-        .env(IN_NAMESPACE_ENV, "1")
-        .timeout(TEST_TIMEOUT);
-    let output = RealRunner.run(command).await.expect("passes in its namespace").text();
-    assert!(output.contains(" 1 passed"), "there is no test {test}: {output}");
-    false
-}
+use crate::namespace::run_in_namespace;
 
 async fn ip(args: &[&str]) {
     let command = Command::new("/usr/sbin/ip").args(args.iter().copied());
@@ -78,7 +53,7 @@ fn sysfs_net(name: &str) -> PathBuf {
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn an_interface_is_on_its_bridge_while_the_guest_runs() {
     let mut fixture = KvmFixture::new();
-    if !run_in_namespace("an_interface_is_on_its_bridge_while_the_guest_runs").await {
+    if !run_in_namespace().await {
         return;
     }
     let hv = fixture.hypervisor();
@@ -104,7 +79,7 @@ async fn an_interface_is_on_its_bridge_while_the_guest_runs() {
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_connects_with_ganetis_environment() {
     let mut fixture = KvmFixture::new();
-    if !run_in_namespace("a_script_connects_with_ganetis_environment").await {
+    if !run_in_namespace().await {
         return;
     }
     use std::os::unix::fs::PermissionsExt;
@@ -144,7 +119,7 @@ async fn a_script_connects_with_ganetis_environment() {
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_gets_the_index_of_a_hotplugged_interface() {
     let mut fixture = KvmFixture::new();
-    if !run_in_namespace("a_script_gets_the_index_of_a_hotplugged_interface").await {
+    if !run_in_namespace().await {
         return;
     }
     use std::os::unix::fs::PermissionsExt;
@@ -172,7 +147,7 @@ async fn a_script_gets_the_index_of_a_hotplugged_interface() {
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_that_fails_ends_the_start_and_leaves_nothing() {
     let mut fixture = KvmFixture::new();
-    if !run_in_namespace("a_script_that_fails_ends_the_start_and_leaves_nothing").await {
+    if !run_in_namespace().await {
         return;
     }
     let script = Some(PathBuf::from("/bin/false"));
@@ -189,8 +164,7 @@ async fn a_script_that_fails_ends_the_start_and_leaves_nothing() {
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn an_mtu_must_fit_the_bridge_and_a_routed_tap_gets_it_with_both_routes() {
     let mut fixture = KvmFixture::new();
-    let test = "an_mtu_must_fit_the_bridge_and_a_routed_tap_gets_it_with_both_routes";
-    if !run_in_namespace(test).await {
+    if !run_in_namespace().await {
         return;
     }
     let hv = fixture.hypervisor();

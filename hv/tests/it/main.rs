@@ -23,4 +23,6 @@ mod kvm_rate_limits;
 mod kvm_resize;
 mod kvm_suspend;
 mod lab;
+mod namespace;
+mod network_conformance;
 mod tiny_guest;
