@@ -170,6 +170,9 @@ pub enum HvError {
     /// The kernel has refused to inspect or change a network interface.
     #[error("could not {attempt} interface {interface}")]
     Netlink { attempt: &'static str, interface: String, source: std::io::Error },
+    /// Something on the node keeps a private network from working.
+    #[error("{reason}")]
+    PrivateNetwork { reason: String },
     /// Another process holds QEMU's lock on a disk of the guest.
     #[error(
         "could not start instance {instance}: another process has locked one of its disks; the \
@@ -333,6 +336,7 @@ impl HvError {
             | Self::Pinning { .. }
             | Self::Network { .. }
             | Self::Netlink { .. }
+            | Self::PrivateNetwork { .. }
             | Self::CannotKill { .. }
             | Self::Io { .. }
             | Self::Process { .. }

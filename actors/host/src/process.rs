@@ -138,6 +138,15 @@ impl ProcessIdentity {
         self.signal(Signal::SIGTERM)
     }
 
+    /// Sends SIGHUP, which makes a server read its files again. Returns false if the process had
+    /// already exited.
+    ///
+    /// # Errors
+    /// [`ProcessError::Signal`] if that is not permitted; see also [`Self::from_pid`].
+    pub fn hang_up(&self) -> Result<bool, ProcessError> {
+        self.signal(Signal::SIGHUP)
+    }
+
     /// Waits up to `timeout` for the process to exit. Returns false if it is still running.
     ///
     /// # Errors

@@ -25,6 +25,7 @@ use crate::leases::Leases;
 use crate::lock_waits::LockWaits;
 use crate::notifications::{NotificationSender, Surveys};
 use crate::reconcilers::master_ip::MasterIpHandle;
+use crate::reconcilers::networks::NetworksHandle;
 use crate::requests::SharedRequests;
 use crate::task_outcomes::TaskOutcomes;
 
@@ -150,6 +151,8 @@ pub(crate) struct MasterContext {
     pub(crate) controller_rechecks: Arc<Mutex<BTreeSet<NodeUuid>>>,
     /// The status of the master IP.
     pub(crate) master_ip: MasterIpHandle,
+    /// How far the nodes have set up the private networks.
+    pub(crate) networks: NetworksHandle,
     /// Nodes that jobs should not wait for.
     pub(crate) down_nodes: DownNodes,
     pub(crate) leases: Leases,

@@ -307,10 +307,9 @@ impl JobActor {
                 let changed = async move { await_role_change(&context, node, in_service).await };
                 self.await_reconciler(changed, ctx);
             }
-            JobEffect::AwaitMasterIp => {
+            JobEffect::Await(what) => {
                 let context = self.context.clone();
-                let changed =
-                    async move { crate::reconcilers::master_ip::await_master_ip(&context).await };
+                let changed = async move { crate::reconcilers::wait_for(&context, what).await };
                 self.await_reconciler(changed, ctx);
             }
             JobEffect::SetWaitReason(reason) => self.notify_master(JobUpdate::WaitReason(reason)),

@@ -77,6 +77,7 @@ impl Master {
             tasks: Arc::default(),
             controller_rechecks: Arc::default(),
             master_ip: MasterIpHandle::default(),
+            networks: Default::default(),
             down_nodes: DownNodes::start(),
             leases: Leases::start(),
             guest_memory: GuestMemoryCache::default(),

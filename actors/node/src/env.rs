@@ -96,6 +96,8 @@ pub(crate) struct NodeEnv {
     pub(crate) downloads: ActorHandle<DownloadsActor>,
     /// The actor that owns the nftables tables. Only nodes with KVM have it.
     pub(crate) firewall: ActorHandle<crate::firewall::FirewallActor>,
+    /// The actor that sets up the private networks.
+    pub(crate) networks: ActorHandle<crate::networks::NetworksActor>,
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     /// The nodes that the last health check could not connect to.
@@ -150,6 +152,7 @@ impl NodeEnv {
             nbd_exports: ActorHandle::default(),
             metadata: ActorHandle::default(),
             firewall: ActorHandle::default(),
+            networks: ActorHandle::default(),
             link: OnceLock::new(),
             unreachable_neighbors: Mutex::default(),
             journal,

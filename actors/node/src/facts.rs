@@ -114,6 +114,7 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGu
             let found = Box::pin(crate::health_check::examine(&env, request)).await;
             Ok(Fact::HealthReport(Box::new(found)))
         }
+        FactQuery::NetworkSurvey { host } => Box::pin(crate::networks::survey(&env, host)).await,
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
         FactQuery::Providers => crate::calls::query_providers(&env).await,
         FactQuery::OsDefinitions => {
@@ -305,8 +306,10 @@ async fn can_run(
     if let Err(fault) = crate::firewall::check(env, kind, &spec.nics) {
         return Ok(negative_fact(fault.message));
     }
+    let network_warnings = crate::networks::require(env, kind, &spec.nics).await?;
     let validating = async { hypervisor.validate(spec).await };
     let mut warnings = handle.guard(GUEST_TIMEOUT, validating).await?.map_err(to_fault)?;
+    warnings.extend(network_warnings);
     for note in facts.notes {
         if !warnings.contains(&note) {
             warnings.push(note);

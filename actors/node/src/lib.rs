@@ -28,6 +28,7 @@ pub mod journal;
 mod machine;
 mod master_ip;
 mod metadata;
+mod networks;
 mod scripts;
 mod shell;
 mod storage;

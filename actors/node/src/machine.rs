@@ -23,6 +23,11 @@ pub trait Machine: Send + Sync + 'static {
         false
     }
 
+    /// Whether the node may set up private networks. False for a simulated machine.
+    fn has_network(&self) -> bool {
+        false
+    }
+
     /// The file that resets the machine at once when `b` is written to it.
     ///
     /// # Errors
@@ -52,6 +57,10 @@ impl Machine for ThisMachine {
     }
 
     fn has_usage_counters(&self) -> bool {
+        true
+    }
+
+    fn has_network(&self) -> bool {
         true
     }
 

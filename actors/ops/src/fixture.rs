@@ -443,6 +443,7 @@ impl Fixture {
             }
             FactQuery::CanRun(_) => self.can_run.clone(),
             FactQuery::HealthCheck(request) => self.nodes.check_health(node, request),
+            FactQuery::NetworkSurvey { .. } => Fact::NetworkSurvey(Box::default()),
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
@@ -535,9 +536,9 @@ impl Fixture {
                 self.nodes.call(*node, call)
             }
             StepAction::Config(deltas) => self.apply_config(deltas),
-            StepAction::Wait { .. }
-            | StepAction::AwaitMembership { .. }
-            | StepAction::AwaitMasterIp => Ok(()),
+            StepAction::Wait { .. } | StepAction::AwaitMembership { .. } | StepAction::Await(_) => {
+                Ok(())
+            }
         }
     }
 

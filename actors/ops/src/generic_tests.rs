@@ -250,7 +250,7 @@ fn an_instance_is_changed_only_under_its_exclusive_lock() {
                 }),
                 StepAction::Wait { .. }
                 | StepAction::AwaitMembership { .. }
-                | StepAction::AwaitMasterIp => false,
+                | StepAction::Await(_) => false,
             };
             let copy = drill_copy_name(&web1()).filter(|_| sample.name == "drill");
             let lock = LockName::instance(&copy.unwrap_or_else(web1));

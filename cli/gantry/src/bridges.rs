@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use gantry_model::config::NicParams;
+use gantry_model::config::private_network::is_private_bridge;
 
 /// Returns the sorted names of the bridges in `/sys/class/net` or a directory with that layout.
 pub(crate) fn list_bridges(sysfs_dir: &Path) -> Vec<String> {
@@ -10,6 +11,7 @@ pub(crate) fn list_bridges(sysfs_dir: &Path) -> Vec<String> {
     let mut bridges: Vec<String> = interfaces
         .filter(|interface| interface.path().join("bridge").exists())
         .map(|interface| interface.file_name().to_string_lossy().into_owned())
+        .filter(|name| !is_private_bridge(name))
         .collect();
     bridges.sort();
     bridges

@@ -9,6 +9,7 @@ pub mod conformance;
 mod contract;
 mod links;
 mod openvswitch;
+pub mod private;
 mod routed;
 mod setup;
 mod shaping;
@@ -30,5 +31,6 @@ pub fn backend(mode: NicMode) -> &'static dyn NetworkBackend {
         NicMode::Bridged => &bridged::Bridged,
         NicMode::Routed => &routed::Routed,
         NicMode::Openvswitch => &openvswitch::OpenVswitch,
+        NicMode::Private => &private::Private,
     }
 }

@@ -29,6 +29,11 @@ fn tap_address(nic: &Nic) -> [u8; 6] {
 }
 
 impl NicSetup<'_> {
+    /// The script for a NIC of this mode. It knows nothing of the links that Gantry creates.
+    fn script_for(&self, mode: Option<NicMode>) -> Option<&Path> {
+        self.script.filter(|_| mode.is_none_or(|mode| mode.link_kind().is_external()))
+    }
+
     /// Checks the NIC's link before anything is created. With a script, nothing is checked.
     pub(crate) async fn check_link(
         &self,
@@ -36,7 +41,7 @@ impl NicSetup<'_> {
         nic: &Nic,
         mode: NicMode,
     ) -> Result<(), HvError> {
-        if self.script.is_some() {
+        if self.script_for(Some(mode)).is_some() {
             return Ok(());
         }
         backend(mode).check(self.runner, nic_idx, nic).await
@@ -65,7 +70,7 @@ impl NicSetup<'_> {
                 .await
                 .map_err(netlink_error("set the address of", tap))?;
         }
-        match (self.script, nic.nicparams.mode) {
+        match (self.script_for(nic.nicparams.mode), nic.nicparams.mode) {
             (Some(script), _) => self.run_script(script, tap, spec, nic_idx, nic).await,
             (None, Some(mode)) => {
                 let network = nic.network.and_then(|network| spec.networks.get(&network));

@@ -195,7 +195,9 @@ fn format_vif_spec(inputs: &ConfigInputs<'_>, nic: &Nic) -> String {
         nic.nicparams.mode.map(NicMode::link_kind),
         nic.nicparams.vlan.as_deref().unwrap_or_default(),
     ) {
-        (Some(LinkKind::Bridge), _) => vif.push_str(&format!(",bridge={link}")),
+        (Some(LinkKind::Bridge | LinkKind::OwnBridge), _) => {
+            vif.push_str(&format!(",bridge={link}"))
+        }
         // Xen's script wants a dot before the untagged VLAN, which is optional in Ganeti.
         (Some(LinkKind::Switch), vlan) => {
             let dot = if vlan.starts_with(|first: char| first.is_ascii_digit()) { "." } else { "" };

@@ -39,8 +39,8 @@ impl JobMachine {
                     JobEffect::AwaitRaftMember { node: *node, in_service: *in_service },
                 ]
             }
-            Some(StepAction::AwaitMasterIp) => {
-                vec![JobEffect::SetWaitReason(self.step_wait_reason(seq)), JobEffect::AwaitMasterIp]
+            Some(&StepAction::Await(what)) => {
+                vec![JobEffect::SetWaitReason(self.step_wait_reason(seq)), JobEffect::Await(what)]
             }
             Some(StepAction::Config(_)) | None => vec![JobEffect::Wait(Millis(0))],
         }
@@ -100,9 +100,7 @@ impl JobMachine {
         matches!(
             action,
             Some(
-                StepAction::Call { .. }
-                    | StepAction::AwaitMembership { .. }
-                    | StepAction::AwaitMasterIp
+                StepAction::Call { .. } | StepAction::AwaitMembership { .. } | StepAction::Await(_)
             )
         )
     }

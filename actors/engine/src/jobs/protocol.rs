@@ -172,9 +172,9 @@ pub enum JobEffect {
         /// Also wait until the node has taken its new role and reports again.
         in_service: bool,
     },
-    /// Wait until the master IP matches the configuration; answer [`JobEvent::CallEnded`] with done
-    /// or failed.
-    AwaitMasterIp,
+    /// Wait until this matches the configuration; answer [`JobEvent::CallEnded`] with done or
+    /// failed.
+    Await(gantry_model::jobs::steps::Reconciled),
     /// Publish what the job is waiting for; `None` when it continues.
     SetWaitReason(Option<WaitReason>),
     /// Tell the lock actor to release or downgrade these locks. The log does not list them any

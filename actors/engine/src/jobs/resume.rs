@@ -103,7 +103,7 @@ impl JobMachine {
             StepAction::Config(_)
             | StepAction::Wait { .. }
             | StepAction::AwaitMembership { .. }
-            | StepAction::AwaitMasterIp => None,
+            | StepAction::Await(_) => None,
         }
     }
 }

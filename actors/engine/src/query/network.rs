@@ -91,6 +91,14 @@ fn groups(state: &ClusterState, network: &Network) -> Cell {
     }))
 }
 
+fn forwards(state: &ClusterState, network: &Network) -> Cell {
+    let forwards = network.private.iter().flat_map(|private| &private.forwards);
+    list(forwards.map(|forward| {
+        let instance = state.name_of(forward.instance.0);
+        json!([forward.port, instance, forward.guest_port, forward.keeps_source])
+    }))
+}
+
 fn instances<'a>(state: &'a ClusterState, network: &Network) -> impl Iterator<Item = &'a Instance> {
     let uuid = Some(network.uuid);
     let instances = state.instances.values().map(Arc::as_ref);
@@ -172,6 +180,22 @@ const TABLE: &[Column<Network>] = &[
     column!("inst_list", "InstanceList", Other, "List of instances", |state, _, network| {
         sorted_names(instances(state, network).map(|instance| instance.name.as_str()))
     }),
+    column!("private", "Private", Bool, "Whether Gantry provides it", |_, _, network| {
+        Cell::Value(json!(network.private.is_some()))
+    }),
+    column!("domain", "Domain", Other, "DNS domain of a private network", |_, _, network| {
+        optional_text(network.private.as_ref().map(|private| &private.domain))
+    }),
+    column!("project", "Project", Other, "Project that owns it", |_, _, network| {
+        optional_text(network.private.as_ref().and_then(|private| private.project.as_ref()))
+    }),
+    column!(
+        "forwards",
+        "Forwards",
+        Other,
+        "Forwarded ports (port, instance, guest port, keeps source)",
+        |state, _, network| forwards(state, network)
+    ),
     column!("firewall", "Firewall", Other, "Firewall rule sets", |_, _, network| {
         list(network.rule_sets.iter().map(ToString::to_string))
     }),

@@ -114,7 +114,7 @@ impl ClusterState {
         self.cluster.iter().flat_map(|cluster| &cluster.images).any(|image| image.name == *name)
     }
 
-    fn accounts_mut(&mut self) -> &mut Accounts {
+    pub(super) fn accounts_mut(&mut self) -> &mut Accounts {
         let accounts = Arc::make_mut(&mut self.accounts);
         accounts.revision = self.revision;
         accounts

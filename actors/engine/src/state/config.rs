@@ -35,6 +35,7 @@ impl ClusterState {
             changed.track_replicas(self, delta, at);
             changed.update_allowances(self, delta);
         }
+        changed.maintain_private_networks(self, deltas, at)?;
         *self = changed;
         Ok(())
     }
@@ -66,7 +67,7 @@ impl ClusterState {
             ConfigDelta::NetworkConnect { network, group, params } => {
                 self.connect_network(*network, *group, params.as_ref(), at)
             }
-            ConfigDelta::NetworkRemove { network } => self.remove_network(*network),
+            ConfigDelta::NetworkRemove { network } => self.remove_network(*network, at),
             ConfigDelta::AddressesReserve { instance, addresses } => {
                 self.reserve_addresses(*instance, addresses.iter().copied())
             }

@@ -232,7 +232,7 @@ impl ClusterState {
                 StepAction::Call { .. }
                 | StepAction::Wait { .. }
                 | StepAction::AwaitMembership { .. }
-                | StepAction::AwaitMasterIp,
+                | StepAction::Await(_),
             )
             | None => Ok(()),
         }
@@ -256,9 +256,9 @@ pub(super) fn may_change_config(fact: &JobFact) -> bool {
         JobFact::StepBegan { step, .. } => match step.action {
             // A call may change the grants of an instance.
             StepAction::Config(_) | StepAction::Call { .. } => true,
-            StepAction::Wait { .. }
-            | StepAction::AwaitMembership { .. }
-            | StepAction::AwaitMasterIp => false,
+            StepAction::Wait { .. } | StepAction::AwaitMembership { .. } | StepAction::Await(_) => {
+                false
+            }
         },
         JobFact::UndoEnded { .. } => true,
         JobFact::Locks(_)

@@ -34,6 +34,7 @@ mod merge;
 mod networks;
 mod notifications;
 mod pool;
+mod private_networks;
 mod quotas;
 mod reconnect;
 mod recovery;

@@ -91,8 +91,14 @@ impl ClusterState {
         })
     }
 
-    pub(super) fn remove_network(&mut self, uuid: NetworkUuid) -> Result<(), Fault> {
+    pub(super) fn remove_network(&mut self, uuid: NetworkUuid, at: Timestamp) -> Result<(), Fault> {
         self.keep_rules_of_network(uuid)?;
+        if self.networks.get(&uuid).is_some_and(|network| network.private.is_some()) {
+            let groups: Vec<_> = self.groups_connected_to(uuid).map(|group| group.uuid).collect();
+            for group in groups {
+                self.connect_network(uuid, group, None, at)?;
+            }
+        }
         let network = self.networks.remove(&uuid).ok_or_else(|| unknown_network(uuid))?;
         if self.groups_connected_to(uuid).next().is_some() || self.addresses.contains_key(&uuid) {
             return refuse(FaultCode::WrongState, format!("network {} is in use", network.name));
@@ -112,6 +118,14 @@ impl ClusterState {
                 None if uuid == NO_NETWORK => "by an import".to_owned(),
                 None => return Err(unknown_network(uuid)),
             };
+            // A node may have joined, and got this address, since the job chose it.
+            let private = self.networks.get(&uuid).and_then(|network| network.private.as_ref());
+            if private
+                .is_some_and(|private| private.node_addresses.values().any(|own| *own == address))
+            {
+                let text = format!("IP address {address} belongs to a node {location}");
+                return refuse(FaultCode::ResourceNotUnique, text);
+            }
             let owner = self.addresses.entry(uuid).or_default().insert(address, instance);
             if owner.is_some_and(|owner| owner != instance) {
                 let text = format!("IP address {address} is in use {location}");

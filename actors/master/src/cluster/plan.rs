@@ -241,6 +241,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
         | FactQuery::Mirror(_)
         | FactQuery::DiskCapacity(_)
         | FactQuery::HealthCheck(_)
+        | FactQuery::NetworkSurvey { .. }
         | FactQuery::StorageUnits(_)
         | FactQuery::Volumes
         | FactQuery::Providers
@@ -304,7 +305,7 @@ fn action_node(action: &StepAction) -> Option<NodeUuid> {
     match action {
         StepAction::Call { node, .. } => Some(*node),
         StepAction::AwaitMembership { node, .. } => Some(*node),
-        StepAction::Config(_) | StepAction::Wait { .. } | StepAction::AwaitMasterIp => None,
+        StepAction::Config(_) | StepAction::Wait { .. } | StepAction::Await(_) => None,
     }
 }
 
@@ -312,9 +313,9 @@ fn action_name(action: &StepAction) -> String {
     match action {
         StepAction::Call { call, .. } => call.wire_name().to_owned(),
         StepAction::Config(_) => "configuration".to_owned(),
-        StepAction::Wait { .. }
-        | StepAction::AwaitMembership { .. }
-        | StepAction::AwaitMasterIp => "wait".to_owned(),
+        StepAction::Wait { .. } | StepAction::AwaitMembership { .. } | StepAction::Await(_) => {
+            "wait".to_owned()
+        }
     }
 }
 

@@ -256,6 +256,7 @@ impl Handler<HostJob> for JobHost {
             requests: SharedRequests::default(),
             keyless_candidates: Arc::default(),
             master_ip: MasterIpHandle::default(),
+            networks: Default::default(),
             down_nodes: DownNodes::default(),
             leases: Leases::start(),
             guest_memory: self.guest_memory.clone(),

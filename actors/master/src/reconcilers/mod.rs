@@ -10,9 +10,12 @@ pub(crate) mod fencing;
 mod incidents;
 pub(crate) mod master_ip;
 pub(crate) mod membership;
+pub(crate) mod networks;
 mod node_health;
 
+use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::Reconciled;
 use tokio::sync::watch;
 
 use crate::context::MasterContext;
@@ -43,6 +46,15 @@ pub(crate) fn start_all(
     start(context, shutdown, node_health::NodeHealthReconciler(context.clone()));
     start(context, shutdown, incidents::IncidentReconciler::new(context.clone()));
     start(context, shutdown, delivery::DeliveryReconciler::new(context.clone()));
+    start(context, shutdown, networks::NetworksReconciler::new(context.clone()));
+}
+
+/// Waits until `what` matches the current configuration.
+pub(crate) async fn wait_for(context: &MasterContext, what: Reconciled) -> Result<(), Fault> {
+    match what {
+        Reconciled::MasterIp => master_ip::await_master_ip(context).await,
+        Reconciled::Networks => networks::await_networks(context).await,
+    }
 }
 
 fn start(context: &MasterContext, shutdown: &watch::Sender<bool>, mut reconciler: impl Reconciler) {

@@ -52,7 +52,8 @@ impl Address {
     }
 
     /// The address `distance` after this one, if its family has one.
-    fn offset(self, distance: i32) -> Option<Self> {
+    #[must_use]
+    pub fn offset(self, distance: i32) -> Option<Self> {
         Some(Self(match self.0 {
             IpAddr::V4(ip) => Ipv4Addr::from(ip.to_bits().checked_add_signed(distance)?).into(),
             IpAddr::V6(ip) => {
@@ -86,6 +87,24 @@ impl fmt::Display for Subnet {
 }
 
 impl Subnet {
+    /// The subnet with this prefix length that contains `address`; `None` if the prefix is too long.
+    #[must_use]
+    pub fn containing(address: IpAddr, prefix_len: u8) -> Option<Self> {
+        IpNet::new(address, prefix_len).ok().map(|net| Self(net.trunc()))
+    }
+
+    /// Whether the two subnets have an address in common.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.0.contains(&other.0) || other.0.contains(&self.0)
+    }
+
+    /// The prefix length as a mask, such as 255.255.255.0.
+    #[must_use]
+    pub fn netmask(self) -> IpAddr {
+        self.0.netmask()
+    }
+
     /// All addresses of the subnet, including the network and broadcast addresses.
     #[must_use]
     pub fn range(self) -> AddressRange {
@@ -123,15 +142,11 @@ impl FromStr for AddressRange {
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
-        match (first.parse::<Address>(), last.parse::<Address>()) {
-            (Ok(first), Ok(last)) if first <= last && first.0.is_ipv4() == last.0.is_ipv4() => {
-                Ok(Self { first, last })
-            }
-            _ => Err(AddressError::new(
-                text,
-                "an IP address, or an ascending range such as 192.0.2.10-192.0.2.20",
-            )),
-        }
+        let ends = first.parse().ok().zip(last.parse().ok());
+        ends.and_then(|(first, last)| Self::new(first, last)).ok_or_else(|| {
+            let expected = "an IP address, or an ascending range such as 192.0.2.10-192.0.2.20";
+            AddressError::new(text, expected)
+        })
     }
 }
 
@@ -146,6 +161,12 @@ impl fmt::Display for AddressRange {
 }
 
 impl AddressRange {
+    /// The range between two addresses; `None` unless they ascend and have the same family.
+    #[must_use]
+    pub fn new(first: Address, last: Address) -> Option<Self> {
+        (first <= last && first.0.is_ipv4() == last.0.is_ipv4()).then_some(Self { first, last })
+    }
+
     /// The lowest address.
     #[must_use]
     pub fn first(self) -> Address {

@@ -67,6 +67,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Whether an enabled hypervisor runs guests that need the network of their node.
+    #[must_use]
+    pub fn has_real_guests(&self) -> bool {
+        self.enabled_hypervisors.iter().any(|kind| *kind != HypervisorKind::Fake)
+    }
+
     /// The defaults of hypervisor parameters for instances with this OS.
     #[must_use]
     pub fn hypervisor_defaults(&self, os: &str) -> std::borrow::Cow<'_, HypervisorDefaults> {

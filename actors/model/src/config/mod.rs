@@ -28,6 +28,7 @@ mod node_change;
 mod node_params;
 pub mod os;
 mod policy;
+pub mod private_network;
 mod rate_limits;
 pub mod replicas;
 pub mod repository_key;

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
 use super::cloud_init::NAME_SERVERS_MAX;
 use super::network_options::{MTUS, NetworkOptions, SEARCH_DOMAINS_MAX};
+use super::private_network::{PrivateNetwork, node_address6};
 use crate::ids::{NetworkUuid, Serial};
 use crate::names::NetworkName;
 use crate::text::as_text;
@@ -47,6 +48,9 @@ pub struct Network {
     /// The firewall rule sets of all NICs in the network, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rule_sets: Vec<crate::names::RuleSetName>,
+    /// Set if Gantry itself provides the network on every node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub private: Option<PrivateNetwork>,
     pub ctime: Timestamp,
     pub mtime: Timestamp,
     pub serial: Serial,
@@ -95,14 +99,18 @@ impl Network {
         self.subnet.iter().chain(&self.subnet6).any(|subnet| subnet.range().covers(range))
     }
 
-    /// Addresses that no interface may get: the reserved ones, the gateways, and the anycast
-    /// address of IPv6 routers (RFC 4291).
+    /// Addresses that no interface may get: the reserved ones, the gateways, the anycast
+    /// address of IPv6 routers (RFC 4291), and those of the nodes in a private network.
     #[must_use]
     pub fn external_addresses(&self) -> AddressSet {
         let anycast = self.subnet6.map(|subnet| subnet.range().first());
         let fixed = [self.gateway, self.gateway6, anycast].into_iter().flatten();
         let mut external = self.reserved.clone();
         external.extend(fixed.filter(|address| self.covers(*address)));
+        for address in self.private.iter().flat_map(|private| private.node_addresses.values()) {
+            external.insert(*address);
+            external.extend(self.subnet6.map(|subnet| node_address6(subnet, *address)));
+        }
         external
     }
 

@@ -21,6 +21,9 @@ pub enum NicError {
     /// A bridged or Open vSwitch NIC has an empty link.
     #[error("mode {0} needs a link")]
     NoLink(NicMode),
+    /// The mode comes only with a network.
+    #[error("mode {0} cannot be chosen; use a network from `gantry network create`")]
+    NotSelectable(NicMode),
     /// A routed NIC has no IP address.
     #[error("Routed nic mode requires an ip address")]
     NoAddress,
@@ -57,9 +60,12 @@ impl NicParams {
     /// for defaults, which need no address.
     ///
     /// # Errors
-    /// `NoLink`, `NoAddress`, `BadLink`, `BadVlan` or `NoVlans`.
+    /// `NotSelectable`, `NoLink`, `NoAddress`, `BadLink`, `BadVlan` or `NoVlans`.
     pub fn check(&self, ip: Option<IpAddr>, is_nic: bool) -> Result<(), NicError> {
         let features = self.mode.features();
+        if !is_nic {
+            self.mode.check_selectable()?;
+        }
         if features.link.is_interface() && self.link.is_empty() {
             return Err(NicError::NoLink(self.mode));
         }

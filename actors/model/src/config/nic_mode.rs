@@ -5,6 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::nic::NicError;
+
 /// How a node connects an interface.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -19,18 +21,22 @@ pub enum NicMode {
     Routed,
     /// Attached to the Open vSwitch bridge that `link` names.
     Openvswitch,
+    /// Attached to the bridge of a private network. Only such a network gives a NIC this mode.
+    Private,
 }
 
 impl NicMode {
-    pub const ALL: [Self; 3] = [Self::Bridged, Self::Routed, Self::Openvswitch];
+    /// The modes that a user can choose.
+    pub const SELECTABLE: [Self; 3] = [Self::Bridged, Self::Routed, Self::Openvswitch];
 
-    /// The name of the mode in Ganeti.
+    /// The name of the mode, which is Ganeti's for the modes that it has.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Bridged => "bridged",
             Self::Routed => "routed",
             Self::Openvswitch => "openvswitch",
+            Self::Private => "private",
         }
     }
 
@@ -56,6 +62,12 @@ impl NicMode {
                 has_vlans: true,
                 filter: None,
             },
+            Self::Private => ModeFeatures {
+                link: LinkKind::OwnBridge,
+                needs_address: true,
+                has_vlans: false,
+                filter: Some(PacketFilter::Bridge),
+            },
         }
     }
 
@@ -65,10 +77,18 @@ impl NicMode {
         self.features().link
     }
 
-    /// Parses a name that [`Self::as_str`] returns.
+    /// Checks that a user can choose the mode.
+    ///
+    /// # Errors
+    /// [`NicError::NotSelectable`] otherwise.
+    pub fn check_selectable(self) -> Result<(), NicError> {
+        if Self::SELECTABLE.contains(&self) { Ok(()) } else { Err(NicError::NotSelectable(self)) }
+    }
+
+    /// Parses the name of a mode that a user can choose.
     #[must_use]
     pub fn from_name(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mode| mode.as_str() == word)
+        Self::SELECTABLE.into_iter().find(|mode| mode.as_str() == word)
     }
 }
 
@@ -99,14 +119,25 @@ pub enum LinkKind {
     Switch,
     /// A routing table; an empty link is the main one.
     RoutingTable,
+    /// A Linux bridge that Gantry creates on every node.
+    OwnBridge,
 }
 
 impl LinkKind {
+    /// Whether the operator provides the link. Only then may a network script connect the NIC.
+    #[must_use]
+    pub fn is_external(self) -> bool {
+        match self {
+            Self::Bridge | Self::Switch | Self::RoutingTable => true,
+            Self::OwnBridge => false,
+        }
+    }
+
     /// Whether the link is a network interface of the node.
     #[must_use]
     pub fn is_interface(self) -> bool {
         match self {
-            Self::Bridge | Self::Switch => true,
+            Self::Bridge | Self::Switch | Self::OwnBridge => true,
             Self::RoutingTable => false,
         }
     }
@@ -115,7 +146,7 @@ impl LinkKind {
     #[must_use]
     pub fn is_linux_bridge(self) -> bool {
         match self {
-            Self::Bridge => true,
+            Self::Bridge | Self::OwnBridge => true,
             Self::Switch | Self::RoutingTable => false,
         }
     }

@@ -109,6 +109,12 @@ impl Node {
         host_of(&self.address)
     }
 
+    /// Whether instances can be placed on the node when it is in service.
+    #[must_use]
+    pub fn runs_guests(&self) -> bool {
+        self.vm_capable && !self.witness
+    }
+
     /// The address for disk replication, or `None` if it is unset or equals the primary address.
     #[must_use]
     pub fn own_secondary_ip(&self) -> Option<IpAddr> {

@@ -64,9 +64,19 @@ pub enum StepAction {
         /// Also wait until the node has taken its role, and reports again.
         in_service: bool,
     },
-    /// Waits on the leader until the master IP is up or down, as configured. It has no effect: the
-    /// leader moves the address automatically.
-    AwaitMasterIp,
+    /// Waits on the leader until something matches the configuration. It has no effect: a
+    /// reconciler of the leader does the work anyway.
+    Await(Reconciled),
+}
+
+/// Something that the leader keeps equal to the configuration, and that a job can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Reconciled {
+    MasterIp,
+    /// The private networks of all nodes that respond.
+    Networks,
 }
 
 impl StepAction {
@@ -137,7 +147,7 @@ impl StepAction {
                 Self::Config(deltas.iter().map(ConfigDelta::redacted).collect())
             }
             Self::Call { node, call } => Self::call(*node, call.redacted()),
-            other @ (Self::Wait { .. } | Self::AwaitMembership { .. } | Self::AwaitMasterIp) => {
+            other @ (Self::Wait { .. } | Self::AwaitMembership { .. } | Self::Await(_)) => {
                 other.clone()
             }
         }

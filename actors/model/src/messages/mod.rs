@@ -13,6 +13,7 @@ mod local;
 mod locks;
 mod merge;
 mod monitoring;
+mod networks;
 mod node;
 mod notifications;
 mod replicas;
@@ -62,6 +63,9 @@ pub use monitoring::{
     ChangeCursor, ChangeStamp, ChangedInstances, ChangedRows, NodeUsage, Period,
     QueryChangedInstances, QueryInstancesAt, QueryStamp, QueryThisNode, QueryUsage,
     QueryUsageHistory, QueryVolumeDetails, Usage, UsagePoint,
+};
+pub use networks::{
+    NetworkMember, NetworkPeer, NetworkSpec, NetworksStatus, SyncNetworks, Versioned, networks_path,
 };
 pub use node::{
     CallNode, ConsoleChunk, DisplayTicket, Expedite, ExpediteStop, FollowMaster, GatherFacts,

@@ -77,6 +77,9 @@ fields! {
     crate::names::ImageName: "the name of an image", such as "debian-13";
     crate::names::RepositoryName: "the name of a repository", such as "offsite";
     NetworkName: "the name of a network", such as "net1";
+    crate::names::ProjectName: "the name of a project", such as "shop";
+    crate::config::private_network::NodePort: "a port such as 8080/tcp or 53/udp", such as "80/tcp";
+    std::num::NonZeroU16: "a port from 1 to 65535", such as 80;
     crate::names::RuleSetName: "the name of a rule set", such as "web";
     crate::config::firewall::Rule: "a rule such as in:accept,proto=tcp,port=22,peer=192.0.2.0/24",
         such as "in:accept";

@@ -67,7 +67,8 @@ pub use instance::{
     InstanceShutdown, InstanceStartup, RebootType, SHUTDOWN_TIMEOUT,
 };
 pub use network::{
-    NetworkAdd, NetworkConnect, NetworkDisconnect, NetworkRemove, NetworkRename, NetworkSetParams,
+    NetworkAdd, NetworkAddForward, NetworkConnect, NetworkCreate, NetworkDisconnect, NetworkRemove,
+    NetworkRemoveForward, NetworkRename, NetworkSetParams,
 };
 pub use node::{
     EvacuationMode, NodeAdd, NodeEvacuate, NodeMigrate, NodeModifyStorage, NodePowercycle,
@@ -463,6 +464,12 @@ opcodes! {
     GroupEvacuate = "OP_GROUP_EVACUATE", "group/evacuate" -> SubmittedJobs;
     /// Creates a network.
     NetworkAdd = "OP_NETWORK_ADD", "network/add";
+    /// Creates a private network.
+    NetworkCreate = "OP_NETWORK_CREATE", "network/create";
+    /// Forwards a port to an instance.
+    NetworkAddForward = "OP_NETWORK_ADD_FORWARD", "network/add_forward";
+    /// Stops forwarding a port.
+    NetworkRemoveForward = "OP_NETWORK_REMOVE_FORWARD", "network/remove_forward";
     /// Removes a network.
     NetworkRemove = "OP_NETWORK_REMOVE", "network/remove";
     /// Renames a network.

@@ -1,8 +1,11 @@
 //! Opcodes on networks. A network is identified by its name or UUID.
 
+use std::num::NonZeroU16;
+
 use super::declare::opcode;
+use crate::config::private_network::NodePort;
 use crate::config::{Address, AddressRange, MacPrefix, NicMode, OrNone, Subnet};
-use crate::names::{GroupName, NetworkName};
+use crate::names::{GroupName, InstanceName, NetworkName, ProjectName};
 
 opcode! {
     /// Creates a network. Unlike in Ganeti, it needs no IPv4 subnet.
@@ -32,7 +35,43 @@ opcode! {
 }
 
 opcode! {
-    /// Removes a network that no group is connected to.
+    /// Creates a private network on all nodes. Not in Ganeti.
+    NetworkCreate(network_name) {
+        network_name: NetworkName,
+        /// The IPv4 subnet; by default a /20 that no node routes.
+        subnet: Option<Subnet>,
+        /// The IPv6 subnet; by default a random unique local /64.
+        subnet6: Option<Subnet>,
+        /// The MTU of guests in bytes; by default what tunnels carry over an MTU of 1500.
+        mtu: Option<u32>,
+        /// The project whose instances alone may use the network.
+        project: Option<ProjectName>,
+    }
+}
+
+opcode! {
+    /// Forwards a port of the nodes to an instance in a private network. Not in Ganeti.
+    NetworkAddForward(network_name) {
+        network_name: NetworkName,
+        port: NodePort,
+        instance_name: InstanceName,
+        /// By default the same as `port`.
+        guest_port: Option<NonZeroU16>,
+        /// Show the guest the client's address, and forward only on the guest's node.
+        keep_source: bool,
+    }
+}
+
+opcode! {
+    /// Stops forwarding a port of the nodes. Not in Ganeti.
+    NetworkRemoveForward(network_name) {
+        network_name: NetworkName,
+        port: NodePort,
+    }
+}
+
+opcode! {
+    /// Removes a network that no group is connected to, or a private one that no instance uses.
     NetworkRemove(network_name) {
         network_name: NetworkName,
     }

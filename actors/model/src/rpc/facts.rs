@@ -8,8 +8,9 @@ use crate::config::backups::{BackupId, BackupInfo, PruneSelection, Repository};
 use crate::config::disks::DiskTemplate;
 use crate::config::exports::FoundExport;
 use crate::config::os::OsDefinition;
+use crate::config::private_network::NodePort;
 use crate::config::trust::{CaRecord, SealedSecret};
-use crate::config::{GuestSpec, MirrorState, Volume};
+use crate::config::{GuestSpec, MirrorState, Subnet, Volume};
 use crate::fence_agent::FenceAgent;
 use crate::hooks::HookScripts;
 use crate::ids::{InstanceUuid, NodeUuid};
@@ -21,7 +22,7 @@ use crate::rpc::report::{GuestReport, NodeInfo};
 use crate::storage_units::{ProviderReport, StorageKind, StorageUnit, VolumeReport};
 use crate::tasks::MasterTask;
 use crate::units::{MiB, Timestamp};
-use crate::verify::{HealthCheck, HealthReport};
+use crate::verify::{HealthCheck, HealthReport, Problem};
 
 /// Timeout for an iallocator, as in Ganeti.
 pub const ALLOCATOR_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -79,6 +80,8 @@ pub enum FactQuery {
     },
     /// Whether the node has everything that the configuration expects of it.
     HealthCheck(Box<HealthCheck>),
+    /// What a private network would meet on the node, whose daemon listens at `host`.
+    NetworkSurvey { host: String },
     /// The node's storage units of this kind.
     StorageUnits(StorageKind),
     /// The node's logical volumes, including those that are not instance disks.
@@ -162,6 +165,7 @@ impl FactQuery {
             | Self::Volumes
             | Self::Providers => "query its storage",
             Self::HealthCheck(_) => "examine itself",
+            Self::NetworkSurvey { .. } => "examine its network",
             Self::OsDefinitions => "read its OS definitions",
             Self::Exports | Self::Export { .. } => "read its exports",
             Self::Catalog { .. } | Self::PrunePreview { .. } | Self::Backup { .. } => {
@@ -217,6 +221,8 @@ pub enum Fact {
     },
     /// The result of a health check.
     HealthReport(Box<HealthReport>),
+    /// The node can provide private networks.
+    NetworkSurvey(Box<NetworkSurvey>),
     StorageUnits(Vec<StorageUnit>),
     /// The logical volumes, with one entry for each device that a volume is on.
     Volumes(Vec<VolumeReport>),
@@ -346,6 +352,10 @@ typed_queries! {
     free_space_for(template: DiskTemplate, pool: &str, size: MiB) -> MiB
         = FactQuery::FreeSpace { template, pool: pool.to_owned(), enough: Some(size) },
         Fact::FreeSpace { free } => free;
+    /// [`FactQuery::NetworkSurvey`].
+    network_survey(host: &str) -> NetworkSurvey
+        = FactQuery::NetworkSurvey { host: host.to_owned() },
+        Fact::NetworkSurvey(survey) => &**survey;
     /// [`FactQuery::StorageUnits`].
     storage_units(kind: StorageKind) -> Vec<StorageUnit>
         = FactQuery::StorageUnits(kind), Fact::StorageUnits(units) => units;
@@ -392,6 +402,19 @@ typed_queries! {
     /// [`FactQuery::HasAllocator`].
     has_allocator(program: &str) -> ()
         = FactQuery::HasAllocator { program: program.to_owned() }, Fact::HasAllocator => &();
+}
+
+/// The parts of a node's network that a private network must not disturb.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NetworkSurvey {
+    /// The destinations of its routes, without default routes, and its name servers.
+    pub routes: Vec<Subnet>,
+    /// The largest packet in bytes that a tunnel can carry; `None` if the node uses loopback.
+    pub tunnel_mtu: Option<u32>,
+    /// The ports on which its programs accept packets from other machines.
+    pub ports: Vec<NodePort>,
+    /// What would keep guests from working, such as the rules of the host's firewall.
+    pub problems: Vec<Problem>,
 }
 
 /// The size of a disk on a node, and how much it could grow.

@@ -233,6 +233,10 @@ fn shorten_definitions(
     }
 }
 
+/// Maximum number of routes, and of open ports, in the survey of a node. The master compares each
+/// route with each subnet that it considers.
+const ROUTES_MAX: usize = 65_536;
+
 impl HealthReport {
     fn shorten(&mut self, budget: &mut TextBudget) {
         if let Some(drbd_version) = &mut self.drbd_version {
@@ -306,6 +310,16 @@ impl Fact {
                 }
             }
             Self::HealthReport(report) => report.shorten(&mut budget),
+            Self::NetworkSurvey(survey) => {
+                // With a part of the routes, a new subnet could collide with the others.
+                if survey.routes.len() > ROUTES_MAX || survey.ports.len() > ROUTES_MAX {
+                    return Self::No { reason: "it has too many routes or open ports".into() };
+                }
+                budget.fit_list(&mut survey.problems, |budget, problem| {
+                    budget.fit_text(&mut problem.text);
+                    budget.fit_text(&mut problem.fix);
+                });
+            }
             Self::OsDefinitions(definitions) => shorten_definitions(definitions, &mut budget),
             Self::Exports(names) => {
                 names.truncate(GUESTS_MAX);

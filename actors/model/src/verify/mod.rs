@@ -36,6 +36,8 @@ pub struct HealthCheck {
     pub images: Vec<(ImageUuid, ImageName)>,
     /// The bridges that the guests in the node's group use.
     pub bridges: Vec<String>,
+    /// The private networks that must work.
+    pub private_networks: Vec<(crate::ids::NetworkUuid, crate::names::NetworkName)>,
     /// The replication address, which the machine must have.
     pub secondary_ip: Option<std::net::IpAddr>,
     /// Out-of-band programs, as absolute paths.

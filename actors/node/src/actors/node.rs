@@ -306,6 +306,7 @@ impl Handler<LeaveCluster> for NodeActor {
         let leave = async move {
             accept_term(&env, message.term).await?;
             tracing::warn!("this node was removed from its cluster, and leaves it");
+            crate::networks::remove_all(&env).await;
             env.membership.forget().await
         };
         ctx.spawn_then(leave, move |actor, result, ctx| {

@@ -31,6 +31,7 @@ use crate::call_output::CallOutput;
 use crate::delays::DelaySockets;
 use crate::env::NodeEnv;
 use crate::firewall::FirewallActor;
+use crate::networks::NetworksActor;
 
 /// Spawns the permanent actors, and connects their handles in `env`.
 pub(crate) fn start(system: &System, env: &Arc<NodeEnv>) -> Result<(), SpawnError> {
@@ -46,6 +47,9 @@ pub(crate) fn start(system: &System, env: &Arc<NodeEnv>) -> Result<(), SpawnErro
         let make = move || FirewallActor::new(Arc::clone(&actor_env));
         env.firewall.spawn(system, &node, "firewall", make)?;
     }
+    let actor_env = Arc::clone(env);
+    let make = move || NetworksActor::new(Arc::clone(&actor_env));
+    env.networks.spawn(system, &node, "networks", make)?;
     env.delays.spawn(system, &node, "delays", DelaySockets::default)?;
     env.call_output.spawn(system, &node, "call-output", CallOutput::default)
 }

@@ -90,8 +90,10 @@ pub(super) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<De
     Ok(devices)
 }
 
-/// Puts the firewall rules of a guest in place. This must precede every start.
+/// Waits for a guest's networks, and puts its firewall rules in place. This must precede every
+/// start.
 pub(super) async fn protect_nics(env: &NodeEnv, spec: &GuestSpec) -> Result<(), Fault> {
+    crate::networks::require(env, spec.hvparams.kind(), &spec.nics).await?;
     crate::firewall::protect(env, spec.hvparams.kind(), spec.instance, &spec.nics).await
 }
 

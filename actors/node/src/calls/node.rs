@@ -36,6 +36,7 @@ impl CallHandler for NodeDelay {
 impl CallHandler for NodeLeave {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
+            crate::networks::remove_all(env).await;
             let forgotten = env.membership.forget().await;
             forgotten.map_err(|fault| fault.context("leave the cluster"))?;
             Ok(CallOutcome::default())

@@ -102,13 +102,15 @@ pub(crate) async fn examine_backend(
 
 pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let (findings, unreachable_neighbors, firewall_problem) = tokio::join!(
+    let (findings, unreachable_neighbors, firewall_problem, network_problems) = tokio::join!(
         check_storage(env, check),
         neighbors::find_unreachable(env, check),
-        crate::firewall::find_problem(env)
+        crate::firewall::find_problem(env),
+        crate::networks::find_problems(env, check)
     );
     let mut findings = HealthReport { version, unreachable_neighbors, ..findings };
     findings.problems.extend(firewall_problem);
+    findings.problems.extend(network_problems);
     if check.watchdog {
         findings.problems.extend(env.fencing.find_problem());
     }

@@ -10,6 +10,7 @@ use gantry_model::config::{Cluster, ClusterSettings, MasterIpSettings, host_of};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{MasterTerm, Serial};
+use gantry_model::jobs::steps::Reconciled;
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::ClusterSetParams;
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,7 @@ impl Plan {
         let change = ClusterChange { master_ip: Some(self.settings.clone()), ..Default::default() };
         let delta = ConfigDelta::ClusterChange { expected: Some(self.serial), change };
         let record = Step::new("record the requested state", StepAction::change(delta)).settles();
-        vec![record, Step::new(name, StepAction::AwaitMasterIp)]
+        vec![record, Step::new(name, StepAction::Await(Reconciled::MasterIp))]
     }
 }
 
@@ -122,7 +123,7 @@ fn describe_changes(old: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<
 /// Returns a step that waits until the new settings are applied. As in Ganeti, a failure is only a
 /// warning, because the configuration has already changed.
 pub(super) fn await_step() -> Step {
-    Step::new("move the master IP", StepAction::AwaitMasterIp).may_fail()
+    Step::new("move the master IP", StepAction::Await(Reconciled::MasterIp)).may_fail()
 }
 
 #[cfg(test)]

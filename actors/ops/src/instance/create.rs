@@ -200,6 +200,7 @@ impl LogicalUnit for InstanceCreate {
         } else {
             build_plan(self, state, facts)?
         };
+        state.check_network_owners(&plan.instance)?;
         if self.live {
             live::check(&plan)?;
         }

@@ -93,6 +93,8 @@ impl MergePlanner<'_> {
             network.name == theirs.name
                 && addresses(network) == addresses(theirs)
                 && network.options == theirs.options
+                && network.private.is_none()
+                && theirs.private.is_none()
         };
         let ours = networks.find(|network| is_same(network));
         let expected = ours.map(|network| network.serial);

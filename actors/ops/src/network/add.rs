@@ -37,6 +37,7 @@ fn build_network(op: &NetworkAdd, uuid: NetworkUuid, now: Timestamp) -> Network 
         pools,
         reserved,
         rule_sets: Vec::new(),
+        private: None,
         ctime: now,
         mtime: now,
         serial: Serial(1),

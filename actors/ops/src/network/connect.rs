@@ -8,7 +8,6 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::NetworkConnect;
-use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::verify::{Code, HealthCheck};
 
@@ -75,8 +74,7 @@ fn check_replacement(
 
 /// Returns the query whether a node has the bridge, or `None` if no guest would need one.
 fn bridge_query(op: &NetworkConnect, state: &ClusterState) -> Option<FactQuery> {
-    let hypervisors = &state.cluster.as_ref()?.enabled_hypervisors;
-    let has_real_guests = hypervisors.iter().any(|kind| *kind != HypervisorKind::Fake);
+    let has_real_guests = state.cluster.as_ref()?.has_real_guests();
     let check = HealthCheck { bridges: vec![op.network_link.clone()], ..HealthCheck::default() };
     (has_real_guests && op.network_mode.link_kind().is_interface())
         .then(|| FactQuery::HealthCheck(Box::new(check)))

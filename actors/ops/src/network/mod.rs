@@ -1,12 +1,16 @@
 //! Logical units for networks, and their shared helpers.
 
 mod add;
+mod add_forward;
 mod connect;
+mod create;
 mod disconnect;
 mod modify;
 mod remove;
+mod remove_forward;
 mod rename;
 mod set_firewall;
+mod survey;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -15,11 +19,11 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Step, StepAction};
+use gantry_model::jobs::steps::{Reconciled, Step, StepAction};
 use gantry_model::names::{GroupName, NetworkName};
 use serde::{Deserialize, Serialize};
 
-use super::{Hook, HookEnv, HookObject, group, log_entry, one_stage};
+use super::{Hook, HookEnv, HookObject, group, log_entry, one_stage, wrong_state};
 
 /// Returns a stage that locks only the network.
 fn lock(state: &ClusterState, name: &NetworkName) -> Result<LockStage, Fault> {
@@ -47,6 +51,21 @@ fn store_step(verb: &str, network: &Network, expected: Option<Serial>) -> Step {
     Step::new(format!("{verb} network {}", network.name), StepAction::change(set))
 }
 
+/// Returns the step that waits until the nodes have applied a change of a private network. Its
+/// failure is only a warning, because the master keeps trying.
+fn await_nodes_step() -> Step {
+    Step::new("update the networks of the nodes", StepAction::Await(Reconciled::Networks))
+        .may_fail()
+}
+
+/// Refuses an operation that only networks from `network add` have.
+fn refuse_private(network: &Network, reason: &str) -> Result<(), Fault> {
+    if network.private.is_some() {
+        return Err(wrong_state(format!("network {} is private, so {reason}", network.name)));
+    }
+    Ok(())
+}
+
 /// The plan for connecting a network to a node group, or disconnecting it.
 #[derive(Serialize, Deserialize)]
 pub struct Connection {
@@ -62,6 +81,7 @@ impl Connection {
     /// Looks up the current connection.
     fn find(state: &ClusterState, network: &NetworkName, group: &GroupName) -> Result<Self, Fault> {
         let network = state.find_network(network)?.as_ref().clone();
+        refuse_private(&network, "all node groups are always connected to it")?;
         let group = group::find(state, group)?.clone();
         let params = group.networks.get(&network.uuid).cloned();
         Ok(Self { network, group, params, log_lines: Vec::new() })
@@ -95,5 +115,7 @@ impl Connection {
 
 #[cfg(test)]
 mod addressing_tests;
+#[cfg(test)]
+mod private_tests;
 #[cfg(test)]
 mod tests;

@@ -28,6 +28,12 @@ impl LogicalUnit for NetworkSetParams {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
         let old = state.find_network(&self.network_name)?;
+        if self.gateway.is_some() || self.network6.is_some() || self.gateway6.is_some() {
+            super::refuse_private(old, "its subnets and gateways cannot change")?;
+        }
+        if self.mtu == Some(0) {
+            super::refuse_private(old, "it needs an MTU")?;
+        }
         let mut new = Network {
             gateway: self.gateway.map_or(old.gateway, |value| value.0),
             subnet6: self.network6.map_or(old.subnet6, |value| value.0),

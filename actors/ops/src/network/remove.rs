@@ -14,12 +14,24 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, format_names, wr
 impl LogicalUnit for NetworkRemove {
     type Plan = Network;
 
+    const ON_MASTER_ONLY: bool = true;
+
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         super::lock(state, &self.network_name)
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
         let network = state.find_network(&self.network_name)?;
+        if network.private.is_some() {
+            let users = state.network_users(network.uuid);
+            return match format_names(users.iter().map(|instance| &instance.name)) {
+                Some(names) => Err(wrong_state(format!(
+                    "these instances use network {}: {names}; remove them or their interfaces first",
+                    network.name
+                ))),
+                None => Ok(network.as_ref().clone()),
+            };
+        }
         match format_names(state.groups_connected_to(network.uuid).map(|group| &group.name)) {
             Some(groups) => Err(wrong_state(format!(
                 "Network still connected to node groups {groups}; run `gnt-network disconnect {}`",
@@ -39,6 +51,8 @@ impl LogicalUnit for NetworkRemove {
 
     fn steps(&self, network: &Network, _done: &[StepRecord]) -> Vec<Step> {
         let remove = StepAction::change(ConfigDelta::NetworkRemove { network: network.uuid });
-        vec![Step::new(format!("remove network {}", network.name), remove)]
+        let mut steps = vec![Step::new(format!("remove network {}", network.name), remove)];
+        steps.extend(network.private.as_ref().map(|_| super::await_nodes_step()));
+        steps
     }
 }

@@ -102,8 +102,11 @@ pub fn build_health_checks(
         let is_real = instance.hypervisor() != HypervisorKind::Fake;
         let Some((group, defaults)) = group.filter(|_| is_real) else { continue };
         let nics = instance.nics.iter().map(|nic| defaults.nic_parameters(nic));
-        let links = nics.filter(|nic| nic.mode.link_kind().is_interface()).map(|nic| nic.link);
-        bridges.entry(group).or_default().extend(links);
+        let links = nics.filter(|nic| {
+            let link = nic.mode.link_kind();
+            link.is_interface() && link.is_external()
+        });
+        bridges.entry(group).or_default().extend(links.map(|nic| nic.link));
     }
     for detached in state.detached.values() {
         let Disk { uuid, instance, index, size, mode, ref location, .. } = detached.disk;
@@ -193,7 +196,7 @@ fn base_health_check(
         check.oob_programs = oob.to_vec();
         check.master_ip_script = cluster.settings.use_external_mip_script;
     }
-    if !node.vm_capable || node.witness {
+    if !node.runs_guests() {
         return check;
     }
     let has_pool = |template: &&DiskTemplate| template.is_on_lvm() || template.is_file_based();
@@ -212,6 +215,9 @@ fn base_health_check(
         drbd_helper: cluster.settings.drbd_helper.clone(),
         exclusive_storage: state.has_exclusive_storage(node),
         watchdog: state.watchdog_timeout(node).is_some(),
+        private_networks: (state.private_networks().filter(|_| cluster.has_real_guests()))
+            .map(|(network, _)| (network.uuid, network.name.clone()))
+            .collect(),
         ..check
     }
 }

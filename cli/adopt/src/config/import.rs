@@ -248,6 +248,7 @@ fn convert_network(network: &format::Network) -> Result<Network, InvalidNetwork>
         pools: AddressSet::default(),
         reserved,
         rule_sets: Vec::new(),
+        private: None,
         ctime: network.ctime.into(),
         mtime: network.mtime.into(),
         serial: Serial(network.serial_no),

@@ -12,7 +12,7 @@ use gantry_model::opcodes::NetworkAdd;
 ///
 /// It can have an IPv4 subnet, an IPv6 subnet, both or neither. Instances can use it after `gantry
 /// network connect`. Guests get its settings from cloud-init or from their OS scripts; Gantry runs
-/// no DHCP server for it.
+/// no DHCP server for it. For a network that needs no setup, use `gantry network create`.
 ///
 /// Example: gantry network add --network 192.0.2.0/24 --gateway 192.0.2.1 net1
 #[derive(Clone, Debug, clap::Args)]

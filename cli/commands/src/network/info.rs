@@ -8,9 +8,10 @@ use gantry_framework::error::CommandError;
 use gantry_framework::history::AtArgs;
 use gantry_framework::output::json::table_document;
 use gantry_framework::output::values::or_none;
+use gantry_model::config::private_network::NodePort;
 use gantry_model::config::{Address, AddressRange, MacPrefix, NicMode, Subnet};
 use gantry_model::ids::{NetworkUuid, Serial};
-use gantry_model::names::{GroupName, InstanceName, NetworkName};
+use gantry_model::names::{GroupName, InstanceName, NetworkName, ProjectName};
 use gantry_model::query::Resource;
 use serde::Deserialize;
 
@@ -39,6 +40,19 @@ struct NetworkDetails {
     external_reservations: String,
     #[serde(rename = "group_list")]
     connections: Vec<Connection>,
+    /// Set for a private network.
+    domain: Option<String>,
+    project: Option<ProjectName>,
+    forwards: Vec<Forward>,
+}
+
+/// A forwarded port. The column has these fields as a list.
+#[derive(Deserialize)]
+struct Forward {
+    port: NodePort,
+    instance: InstanceName,
+    guest_port: u16,
+    keeps_source: bool,
 }
 
 impl View for NetworkDetails {
@@ -131,7 +145,14 @@ fn address_lines(network: &NetworkDetails) -> Vec<String> {
     lines.extend(network.search_domains.iter().map(|domain| format!("  Search domain: {domain}")));
     lines.extend(network.mtu.map(|mtu| format!("  MTU: {mtu}")));
     lines.extend(network.pools.iter().map(|pool| format!("  Pool: {pool}")));
-    if let Some(map) = &network.map {
+    if let Some(domain) = &network.domain {
+        lines.push(format!("  Private, with names in: {domain}"));
+        lines.extend(network.project.iter().map(|project| format!("  Project: {project}")));
+        for Forward { port, instance, guest_port, keeps_source } in &network.forwards {
+            let note = if *keeps_source { ", only on its node" } else { "" };
+            lines.push(format!("  Forward: {port} to port {guest_port} of {instance}{note}"));
+        }
+    } else if let Some(map) = &network.map {
         lines.push("  Usage map:".into());
         for (first, line) in (0..).step_by(MAP_COLUMNS).zip(map.as_bytes().chunks(MAP_COLUMNS)) {
             let line = String::from_utf8_lossy(line);

@@ -7,7 +7,9 @@ use gantry_framework::options::JobArgs;
 use gantry_model::names::NetworkName;
 use gantry_model::opcodes::NetworkRemove;
 
-/// Remove a network that no node group is connected to
+/// Remove a network
+///
+/// No instance may use it. One from `gantry network add` must be disconnected first.
 ///
 /// Example: gantry network remove net1
 #[derive(Clone, Debug, clap::Args)]

@@ -69,16 +69,12 @@ pub(super) fn check_vhost_net(host: &Host) -> Finding {
     check_device(host, "vhost_net", "/dev/vhost-net", consequence, "vhost_net")
 }
 
-/// Checks that the machine has a bridge.
+/// Lists the bridges that NICs can use.
 pub(super) fn check_bridges(host: &Host) -> Finding {
     const CHECK: &str = "bridges";
     let names = list_bridges(&host.file("/sys/class/net"));
     if names.is_empty() {
-        warning(
-            CHECK,
-            "this machine has none",
-            "create one for bridged interfaces, for example with `ip link add br0 type bridge`",
-        )
+        ok(CHECK, "none; guests can use private networks")
     } else {
         ok(CHECK, names.join(", "))
     }

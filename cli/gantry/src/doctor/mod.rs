@@ -10,6 +10,7 @@ mod devices;
 mod disks;
 mod limits;
 mod modules;
+mod networks;
 mod programs;
 
 use std::path::{Path, PathBuf};
@@ -97,6 +98,7 @@ pub(crate) async fn run_checks(host: &Host, report: &mut (dyn FnMut(Finding) + S
     report(devices::check_vhost_net(host));
     report(devices::check_bridges(host));
     report(programs::check_firewall(host).await);
+    networks::check_private_networks(host).await.into_iter().for_each(&mut *report);
     report(modules::check_rate_limits(host).await);
     report(programs::check_secure_boot(host));
     report(devices::check_cgroup(host));

@@ -82,7 +82,7 @@ async fn check_bridge(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
 }
 
 /// Adds a port to the NIC's bridge. It is brought up last, so that no frame enters the wrong VLAN.
-async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
+pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
     let bridge = require_link(netlink, link_name(nic)).await?;
     // Set the MTU first, because a bridge adopts the lowest MTU of its ports.
     netlink.set_mtu(port, bridge.mtu).await.map_err(netlink_error("set the MTU of", &port.name))?;

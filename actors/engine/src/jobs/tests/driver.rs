@@ -317,7 +317,7 @@ impl Driver {
                 self.delays_ms.push(pause.0);
                 Some(JobEvent::Elapsed)
             }
-            JobEffect::AwaitRaftMember { .. } | JobEffect::AwaitMasterIp => {
+            JobEffect::AwaitRaftMember { .. } | JobEffect::Await(_) => {
                 Some(JobEvent::CallEnded(CallEnd::Done(CallOutcome::default())))
             }
             JobEffect::SetWaitReason(_) | JobEffect::AbortGuestShutdown { .. } => None,

@@ -254,6 +254,7 @@ fn check_ndparams(ndparams: &NodeOverrides) -> Verdict {
 }
 
 fn check_network(network: &Network) -> Verdict {
+    forbid_if(network.private.is_some(), "a private network")?;
     let Some(subnet) = network.subnet else { return forbid("a network without IPv4") };
     forbid_if(subnet.prefix_len() < PREFIX_LEN_MIN, "a network larger than /16")?;
     let is_outside = network.gateway.is_some_and(|gateway| !network.covers(gateway));

@@ -45,6 +45,7 @@ impl CallHandler for InstanceHotplug {
                 }
                 Hotplug::AddNic { nic, index, variables, stored } => {
                     let nics = std::slice::from_ref(nic);
+                    crate::networks::require(env, self.hypervisor, nics).await?;
                     crate::firewall::protect(env, self.hypervisor, instance, nics).await?;
                     let device = NewDevice::Nic {
                         nic: nic.clone(),

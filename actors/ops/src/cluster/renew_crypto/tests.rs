@@ -113,7 +113,7 @@ fn a_rotation_that_fails_before_retiring_the_old_ca_is_rolled_back() {
         StepAction::Call { .. }
         | StepAction::Wait { .. }
         | StepAction::AwaitMembership { .. }
-        | StepAction::AwaitMasterIp => false,
+        | StepAction::Await(_) => false,
     };
     let end = steps.iter().position(|step| retires(&step.action)).expect("it ends");
     for failing in 1..=end {

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
-use gantry_model::config::{Address, Defaults, Network, Nic, NicOverrides, Subnet, parse_mac};
+use gantry_model::config::{
+    Address, Defaults, Network, Nic, NicMode, NicOverrides, Subnet, parse_mac,
+};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -38,6 +40,7 @@ pub(crate) fn with_nic_context(nic: impl std::fmt::Display, fault: Fault) -> Fau
 /// Checks the parts of a request that do not depend on the cluster state.
 pub(crate) fn check_request(nic: &NicRequest) -> Result<(), Fault> {
     nic.requested_mac().map(parse_mac).transpose().map_err(wrong_input)?;
+    nic.nicparams().mode.map(NicMode::check_selectable).transpose().map_err(wrong_input)?;
     if nic.name.as_ref().is_some_and(|name| !is_device_name(name)) {
         return Err(wrong_input(format!("its name is not {DEVICE_NAME_EXPECTED}")));
     }
@@ -87,6 +90,25 @@ pub(crate) fn keep_locks(mut steps: Vec<Step>, locks: &[(LockName, LockMode)]) -
     steps
 }
 
+/// A NIC that enters a private network gets addresses from its pool, unless the request has some.
+fn with_default_address(
+    request: &NicRequest,
+    old: Option<&Nic>,
+    network: Option<&Network>,
+) -> NicRequest {
+    let enters = network.is_some_and(|network| {
+        network.private.is_some() && old.is_none_or(|old| old.network != Some(network.uuid))
+    });
+    if !enters {
+        return request.clone();
+    }
+    NicRequest {
+        ip: request.ip.or(Some(IpChoice::Pool)),
+        ip6: request.ip6.or(Some(IpChoice::Pool)),
+        ..request.clone()
+    }
+}
+
 /// The context for building the NICs of one instance.
 pub(crate) struct NicBuilder<'a> {
     pub(crate) state: &'a ClusterState,
@@ -114,6 +136,7 @@ impl NicBuilder<'_> {
         log_lines: &mut Vec<String>,
     ) -> Result<Nic, Fault> {
         let network = self.resolve_network(request, old)?;
+        let request = &with_default_address(request, old, network);
         let nicparams = match (network, old) {
             (Some(_), _) => NicOverrides::default(),
             (None, Some(old)) => request.apply_nicparams_to(&old.nicparams),
@@ -150,6 +173,14 @@ impl NicBuilder<'_> {
         let mut nic =
             Nic { uuid, mac, ip, ip6, mtu: None, name, network: network_id, nicparams, firewall };
         log_lines.extend(crate::firewall::apply_request(self, request, &mut nic)?);
+        if let Some(network) = network.filter(|network| network.private.is_some())
+            && !nic.ip.is_some_and(|ip| ip.is_ipv4())
+        {
+            let name = &network.name;
+            return Err(wrong_input(format!(
+                "ip: private network {name} needs pool or an IPv4 address"
+            )));
+        }
         let params = self.defaults.nic_parameters(&nic);
         params.check(nic.addresses().next(), true).map_err(wrong_input)?;
         let unmoved =
