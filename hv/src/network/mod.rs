@@ -13,6 +13,7 @@ pub mod private;
 mod routed;
 mod setup;
 mod shaping;
+mod user;
 
 use gantry_model::config::NicMode;
 
@@ -32,5 +33,6 @@ pub fn backend(mode: NicMode) -> &'static dyn NetworkBackend {
         NicMode::Routed => &routed::Routed,
         NicMode::Openvswitch => &openvswitch::OpenVswitch,
         NicMode::Private => &private::Private,
+        NicMode::User => &user::User,
     }
 }

@@ -151,6 +151,10 @@ impl Xen {
         }
         for (index, nic) in spec.nics.iter().enumerate() {
             match (vif_script(spec), nic.nicparams.mode) {
+                (Some(_), Some(mode)) if !mode.link_kind().is_external() => {
+                    let accepted = "another one, because a vif_script does not know this mode";
+                    return Err(invalid("mode", mode, accepted));
+                }
                 (None, Some(mode)) => self.nic_setup().check_link(index, nic, mode).await?,
                 (Some(script), _) if Path::new(&script).ends_with("vif-bridge") => {
                     reject_vlans(nic, "Xen's script vif-bridge ignores it")?;

@@ -131,7 +131,7 @@ pub(crate) enum NicError {
     AntiSpoof(String),
     #[error("firewall {0:?} must be names of rule sets, such as web+admin")]
     Firewall(String),
-    #[error("mode {0:?} must be bridged, routed or openvswitch")]
+    #[error("mode {0:?} must be bridged, routed, openvswitch or user")]
     Mode(String),
     #[error("name {0:?} must be a short text other than a number")]
     Name(String),

@@ -21,6 +21,9 @@ pub enum NicError {
     /// A bridged or Open vSwitch NIC has an empty link.
     #[error("mode {0} needs a link")]
     NoLink(NicMode),
+    /// The mode would ignore the link.
+    #[error("link cannot be used with mode {0}")]
+    UnusedLink(NicMode),
     /// The mode comes only with a network.
     #[error("mode {0} cannot be chosen; use a network from `gantry network create`")]
     NotSelectable(NicMode),
@@ -60,7 +63,7 @@ impl NicParams {
     /// for defaults, which need no address.
     ///
     /// # Errors
-    /// `NotSelectable`, `NoLink`, `NoAddress`, `BadLink`, `BadVlan` or `NoVlans`.
+    /// `NotSelectable`, `NoLink`, `UnusedLink`, `NoAddress`, `BadLink`, `BadVlan` or `NoVlans`.
     pub fn check(&self, ip: Option<IpAddr>, is_nic: bool) -> Result<(), NicError> {
         let features = self.mode.features();
         if !is_nic {
@@ -68,6 +71,9 @@ impl NicParams {
         }
         if features.link.is_interface() && self.link.is_empty() {
             return Err(NicError::NoLink(self.mode));
+        }
+        if features.link == LinkKind::None && !self.link.is_empty() {
+            return Err(NicError::UnusedLink(self.mode));
         }
         if features.needs_address && is_nic && ip.is_none() {
             return Err(NicError::NoAddress);

@@ -23,11 +23,14 @@ pub enum NicMode {
     Openvswitch,
     /// Attached to the bridge of a private network. Only such a network gives a NIC this mode.
     Private,
+    /// QEMU's user-mode networking, which needs no privileges. The guest connects out as a process
+    /// of its node, and other guests cannot reach it.
+    User,
 }
 
 impl NicMode {
     /// The modes that a user can choose.
-    pub const SELECTABLE: [Self; 3] = [Self::Bridged, Self::Routed, Self::Openvswitch];
+    pub const SELECTABLE: [Self; 4] = [Self::Bridged, Self::Routed, Self::Openvswitch, Self::User];
 
     /// The name of the mode, which is Ganeti's for the modes that it has.
     #[must_use]
@@ -37,6 +40,7 @@ impl NicMode {
             Self::Routed => "routed",
             Self::Openvswitch => "openvswitch",
             Self::Private => "private",
+            Self::User => "user",
         }
     }
 
@@ -60,6 +64,12 @@ impl NicMode {
                 link: LinkKind::Switch,
                 needs_address: false,
                 has_vlans: true,
+                filter: None,
+            },
+            Self::User => ModeFeatures {
+                link: LinkKind::None,
+                needs_address: false,
+                has_vlans: false,
                 filter: None,
             },
             Self::Private => ModeFeatures {
@@ -121,6 +131,8 @@ pub enum LinkKind {
     RoutingTable,
     /// A Linux bridge that Gantry creates on every node.
     OwnBridge,
+    /// Nothing: the NIC has no interface on the node.
+    None,
 }
 
 impl LinkKind {
@@ -129,7 +141,7 @@ impl LinkKind {
     pub fn is_external(self) -> bool {
         match self {
             Self::Bridge | Self::Switch | Self::RoutingTable => true,
-            Self::OwnBridge => false,
+            Self::OwnBridge | Self::None => false,
         }
     }
 
@@ -138,7 +150,7 @@ impl LinkKind {
     pub fn is_interface(self) -> bool {
         match self {
             Self::Bridge | Self::Switch | Self::OwnBridge => true,
-            Self::RoutingTable => false,
+            Self::RoutingTable | Self::None => false,
         }
     }
 
@@ -147,7 +159,7 @@ impl LinkKind {
     pub fn is_linux_bridge(self) -> bool {
         match self {
             Self::Bridge | Self::OwnBridge => true,
-            Self::Switch | Self::RoutingTable => false,
+            Self::Switch | Self::RoutingTable | Self::None => false,
         }
     }
 }

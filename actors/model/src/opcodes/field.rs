@@ -90,7 +90,7 @@ fields! {
     OrNone<Address>: "an IP address, or none", such as "none";
     OrNone<Subnet>: "a subnet such as 2001:db8::/64, or none", such as "none";
     OrNone<MacPrefix>: "a MAC prefix such as aa:00:00, or none", such as "none";
-    NicMode: "bridged, routed or openvswitch", such as "bridged";
+    NicMode: "bridged, routed, openvswitch or user", such as "bridged";
     AllocPolicy: "preferred, last_resort or unallocable", such as "preferred";
     GroupPolicyChange: "an object as in the policy of a node group", such as {};
     EvacuationMode: "primary-only, secondary-only or all", such as "all";

@@ -109,6 +109,11 @@ impl LogicalUnit for NetworkConnect {
     type Plan = Connection;
 
     fn check_arguments(&self) -> Result<(), Fault> {
+        if self.network_mode.link_kind() == LinkKind::None {
+            let text =
+                format!("network_mode: guests with mode {} share no network", self.network_mode);
+            return Err(wrong_input(text));
+        }
         params(self).check(None, false).map_err(wrong_input)
     }
 

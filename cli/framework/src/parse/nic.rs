@@ -10,7 +10,7 @@ use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
 /// The keys that `--net` accepts.
 pub const KEYS: &str = "mac, ip, ip6, network, mode, link, vlan, name, antispoof, firewall";
 
-const MODES: &str = "one of bridged, routed, openvswitch, default";
+const MODES: &str = "one of bridged, routed, openvswitch, user, default";
 
 /// One `--net` option.
 #[derive(Clone, Debug, PartialEq, Eq)]

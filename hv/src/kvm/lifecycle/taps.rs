@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::net::netlink::Netlink;
 use gantry_host::{Command, check_tap_support, may_execute};
-use gantry_model::config::{Nic, RateLimits};
+use gantry_model::config::{LinkKind, Nic, RateLimits};
 use gantry_model::params::{KvmParams, NicType};
 use gantry_wire::ErrorChain;
 
@@ -75,6 +75,7 @@ impl NicSetup<'_> {
                     plan.notes.push(note);
                     NetdevBackend::Unconnected
                 }
+                (Some(mode), _) if mode.link_kind() == LinkKind::None => NetdevBackend::User,
                 // User mode networking would put the guest into the node's own network.
                 (Some(mode), Some(reason)) if nix::unistd::geteuid().is_root() => {
                     return Err(invalid(

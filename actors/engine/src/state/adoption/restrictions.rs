@@ -10,7 +10,7 @@ use gantry_model::config::images::image_name_of;
 use gantry_model::config::machine::Board;
 use gantry_model::config::{
     Cluster, DiskTemplate, GroupSettings, InstanceSettings, JobPlacement, Network, NetworkOptions,
-    Nic, NodeOverrides,
+    Nic, NicMode, NodeOverrides,
 };
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -209,6 +209,7 @@ fn check_hardware(known: &GanetiParameters, hardware: &Hardware) -> Verdict {
 
 fn check_nic(nic: &Nic) -> Verdict {
     forbid_if(nic.ip6.is_some(), "ip6")?;
+    forbid_if(nic.nicparams.mode == Some(NicMode::User), "mode=user")?;
     let has_ipv6 = nic.addresses().any(|ip| ip.is_ipv6());
     forbid_if(nic.network.is_some() && has_ipv6, "an IPv6 address from a network")?;
     forbid_if(!matches!(nic.firewall.antispoof, None | Some(AntiSpoof::Off)), "antispoof")
@@ -220,6 +221,7 @@ fn check_template(template: DiskTemplate) -> Verdict {
 
 fn check_cluster(known: &GanetiParameters, cluster: &Cluster) -> Verdict {
     let settings = &cluster.settings;
+    forbid_if(cluster.nicparams.mode == NicMode::User, "mode=user")?;
     forbid_if(settings.auto_failover, "automatic failover")?;
     forbid_if(settings.job_placement != JobPlacement::Master, "jobs on other nodes")?;
     forbid_if(settings.master_ip.is_none(), "no master IP")?;
