@@ -96,6 +96,7 @@ pub fn small_guest(number: u32, hvparams: HvParams) -> GuestSpec {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        host_key_seed: Default::default(),
         metadata: None,
     }
 }

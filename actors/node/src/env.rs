@@ -98,6 +98,8 @@ pub(crate) struct NodeEnv {
     pub(crate) firewall: ActorHandle<crate::firewall::FirewallActor>,
     /// The actor that sets up the private networks.
     pub(crate) networks: ActorHandle<crate::networks::NetworksActor>,
+    /// The actor that has the connections of clients to displays and guests.
+    pub(crate) tunnels: ActorHandle<crate::actors::services::TunnelsActor>,
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     /// The nodes that the last health check could not connect to.
@@ -153,6 +155,7 @@ impl NodeEnv {
             metadata: ActorHandle::default(),
             firewall: ActorHandle::default(),
             networks: ActorHandle::default(),
+            tunnels: ActorHandle::default(),
             link: OnceLock::new(),
             unreachable_neighbors: Mutex::default(),
             journal,

@@ -241,6 +241,7 @@ async fn query_movable(
     if let Some(guest) = &mut found {
         // The answer may be stored in the log, and private parameters are in plain text here.
         guest.spec.metadata = None;
+        guest.spec.host_key_seed = Default::default();
     }
     Ok(Fact::Movable(found.map(Box::new)))
 }

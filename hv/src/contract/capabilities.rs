@@ -2,7 +2,7 @@
 //!
 //! A missing capability is refused with [`HvError::Unsupported`] and never emulated.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::machine::{DiskDevice, NicDevice};
@@ -54,6 +54,8 @@ pub struct Capabilities<'a> {
     pub display: Option<&'a dyn GraphicalConsole>,
     /// An agent inside a guest can be queried.
     pub agent: Option<&'a dyn GuestAgent>,
+    /// The hypervisor knows more about reaching a guest than the spec of its last start says.
+    pub ports: Option<&'a dyn GuestPorts>,
 }
 
 /// Shortcuts to the optional traits. They fail with [`HvError::Unsupported`] if a trait is missing.
@@ -235,6 +237,26 @@ pub trait GuestAgent: Send + Sync {
     /// # Errors
     /// [`HvError::NotRunning`], or [`HvError::Agent`] if the agent does not answer.
     fn addresses(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<IpAddr>, HvError>>;
+}
+
+/// Helps the node to connect to the servers of a running guest.
+pub trait GuestPorts: Send + Sync {
+    /// The spec that the guest runs with, after migrations and hotplug.
+    ///
+    /// # Errors
+    /// [`HvError::NotRunning`].
+    fn running_spec(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<GuestSpec, HvError>>;
+
+    /// If the guest has user-mode networking, returns a loopback address that leads to one of its
+    /// TCP ports until it stops.
+    ///
+    /// # Errors
+    /// [`HvError::NotRunning`], or the hypervisor's failure.
+    fn forward(
+        &self,
+        instance: InstanceUuid,
+        port: u16,
+    ) -> BoxFuture<'_, Result<Option<SocketAddr>, HvError>>;
 }
 
 /// A device that is added to a running guest.

@@ -249,6 +249,7 @@ pub(crate) mod cpu;
 pub(crate) mod devices;
 pub(crate) mod display;
 pub(crate) mod firmware;
+pub(crate) mod host_key;
 pub(crate) mod host_paths;
 pub(crate) mod machine;
 pub(crate) mod memory;

@@ -527,6 +527,7 @@ impl Hypervisor for KvmHypervisor {
             enlarge: Some(self),
             display: Some(self),
             agent: Some(self),
+            ports: Some(self),
             hotplug: Some(self),
             disk_resize: Some(self),
             live_migration: Some(self),

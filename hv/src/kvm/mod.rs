@@ -22,6 +22,7 @@ mod run_dir;
 pub(crate) mod sandbox;
 
 pub use cmdline::display::Display;
+pub use cmdline::host_key::HostKey;
 pub use cmdline::netdev::{NetdevBackend, tap_name};
 pub use cmdline::{Accelerator, DiskPath, LaunchPlan, check, command};
 pub use hypervisor::{KvmConfig, KvmHypervisor};

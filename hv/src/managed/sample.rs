@@ -66,6 +66,7 @@ pub(crate) fn guest(session: &Session, hvparams: HvParams) -> Arc<Guest> {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        host_key_seed: Default::default(),
         metadata: None,
     };
     let dir = session.directory().join(ID.to_string());

@@ -35,6 +35,7 @@ fn guest(epoch: u64) -> GuestSpec {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        host_key_seed: Default::default(),
         metadata: None,
     }
 }

@@ -95,6 +95,7 @@ impl Fixture for KvmFixture {
             balloon: None,
             cpu_level: 0,
             cloud_init: None,
+            host_key_seed: Default::default(),
             metadata: None,
         };
         (spec, vec![Device::Path(path)])

@@ -40,6 +40,7 @@ mod revocations;
 mod scenario;
 mod shell;
 mod transport;
+mod tunnel;
 mod view;
 pub mod views;
 mod watch;

@@ -1,6 +1,6 @@
 //! Derives a guest's cloud-init seed and metadata from its OS parameters.
 
-use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
+use gantry_model::config::cloud_init::{CloudInit, HOST_KEY_SEED, PARAMETERS};
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::metadata::Metadata;
 use gantry_model::config::os::{OS_IMAGE, base_os_name};
@@ -62,7 +62,8 @@ pub(super) fn build_metadata(
         return None;
     }
     let os = instance.os.clone();
-    let private = private_parameters(state, instance);
+    // With the seed, a guest could compute the host keys of its clones.
+    let private = private_parameters(state, instance).filter(|name| name != HOST_KEY_SEED);
     let public = cluster.settings.os.effective_parameters(&os, &instance.osparams);
     Some(Box::new(Metadata { os, public, private }))
 }

@@ -1,5 +1,6 @@
 //! Builds the spec of a guest from the configuration.
 
+use gantry_model::config::cloud_init::HOST_KEY_SEED;
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::{Cluster, Defaults, GuestSpec, Instance, Nic};
 use gantry_model::errors::{Fault, FaultCode};
@@ -48,6 +49,7 @@ pub fn build_spec(
         dimms: Vec::new(),
         balloon: None,
         cloud_init: build_cloud_init(cluster, instance)?,
+        host_key_seed: instance.osparams_private.clone().keep_only(&[HOST_KEY_SEED]),
         metadata: build_metadata(state, cluster, instance),
         cpu_level,
         epoch,

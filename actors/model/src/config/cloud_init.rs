@@ -13,6 +13,9 @@ pub const SSH_KEYS: &str = "ssh-keys";
 /// The parameter that cloud-init gets as its user data.
 pub const USER_DATA: &str = "user-data";
 
+/// The private parameter from which a guest's ssh host key is derived. Any random text will do.
+pub const HOST_KEY_SEED: &str = "ssh-host-key-seed";
+
 /// Maximum size of a parameter, as in most clouds. The parameters are sent with every guest start.
 pub const CLOUD_INIT_BYTES_MAX: usize = 64 * 1024;
 

@@ -252,6 +252,9 @@ pub struct GuestSpec {
     /// If set, the guest gets a CD-ROM with cloud-init's seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloud_init: Option<Box<crate::config::cloud_init::CloudInit>>,
+    /// Empty, or the private parameter [`HOST_KEY_SEED`](crate::config::cloud_init::HOST_KEY_SEED).
+    #[serde(default, skip_serializing_if = "PrivateParams::is_empty")]
+    pub host_key_seed: PrivateParams,
     /// What the metadata service returns, if the guest has a communication NIC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Box<crate::config::metadata::Metadata>>,

@@ -1,6 +1,6 @@
 //! Network interfaces (NICs) of guests, and the cluster's default NIC parameters.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
@@ -201,6 +201,22 @@ impl Nic {
     #[must_use]
     pub fn is_on_linux_bridge(&self) -> bool {
         self.nicparams.mode.is_some_and(|mode| mode.link_kind().is_linux_bridge())
+    }
+
+    /// The bytes of the MAC address. Malformed text gives zeros, from which a bridge accepts no
+    /// frame.
+    #[must_use]
+    pub fn mac_bytes(&self) -> [u8; 6] {
+        let number = u64::from_str_radix(&self.mac.replace(':', ""), 16).unwrap_or_default();
+        let [_, _, bytes @ ..] = number.to_be_bytes();
+        bytes
+    }
+
+    /// The link-local address that a guest derives from the MAC address (RFC 4291, appendix A).
+    #[must_use]
+    pub fn link_local_address(&self) -> Ipv6Addr {
+        let [a, b, c, d, e, f] = self.mac_bytes();
+        Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
     }
 
     /// The NIC's addresses: at most one of each family, IPv4 first.

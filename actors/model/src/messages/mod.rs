@@ -4,7 +4,6 @@ mod accounts;
 mod actors;
 mod adoption;
 mod cluster;
-mod display;
 mod events;
 mod fencing;
 mod inspect;
@@ -20,6 +19,7 @@ mod replicas;
 mod repositories;
 mod shell;
 mod trust;
+mod tunnels;
 mod upload;
 mod wait_reason;
 mod workflows;
@@ -38,7 +38,6 @@ pub use cluster::{
     QueryFields, QueryHealth, QueryJobs, QuerySubmission, QueryTable, RaftMembers, Report,
     ReportAck, SearchTags, StateChunk, SubmitJobs, TokenIssue, TokenIssued, Versions, WaitJob,
 };
-pub use display::{ConnectDisplay, DisplayConnection, ReadDisplay, WriteDisplay};
 pub use events::{
     Author, EVENTS_MAX, Event, EventBatch, EventCursor, EventKind, QueryEvents, QueryHistory,
     TENANT_SOURCE, USER_SOURCE,
@@ -83,6 +82,10 @@ pub use trust::{
     CertificateIssue, CertificateIssued, CertificateKind, CertificateRenew, CertificateRevoke,
     CertificateRow, ClusterKeyFetch, ClusterKeyReply, OperatorCertificate, QueryCertificates,
     QueryRevocationList, QueryTrust, TrustView,
+};
+pub use tunnels::{
+    ConnectDisplay, ConnectGuest, DisplayConnection, Login, QueryLogin, ReadTunnel,
+    TUNNEL_WRITE_TIMEOUT, TunnelId, WriteTunnel,
 };
 pub use upload::{UploadImage, UploadStep};
 pub use wait_reason::WaitReason;

@@ -2,7 +2,8 @@
 
 pub(crate) mod display;
 pub(crate) mod guest_requests;
-pub(crate) mod stopping;
+pub(crate) mod login;
+mod stopping;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use gantry_hv::DeadlineHandle;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::messages::{
-    CallNode, ConnectDisplay, ConsoleChunk, ExpediteStop, JOB_WAIT_MAX, OpenDisplay,
-    QueryGuestAddresses, ReadConsole, ReadDisplay, WriteConsole, WriteDisplay,
+    CallNode, ConnectDisplay, ConnectGuest, ConsoleChunk, ExpediteStop, JOB_WAIT_MAX, OpenDisplay,
+    QueryGuestAddresses, QueryLogin, ReadConsole, WriteConsole,
 };
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{CallTarget, NodeCall};
@@ -63,7 +64,6 @@ pub(crate) struct InstanceActor {
     /// Shortens or cancels the running stop, or another long call that can be canceled.
     deadline_handle: Option<Arc<DeadlineHandle>>,
     console: Console,
-    pub(super) display_connections: display::Connections,
     guest: Option<FollowedGuest>,
     n_readers: usize,
     /// Whether a request to the guest agent is in flight.
@@ -96,7 +96,6 @@ impl InstanceActor {
             local_stops: Vec::new(),
             deadline_handle: None,
             console: Console::new(),
-            display_connections: Default::default(),
             guest: None,
             n_readers: 0,
             is_agent_busy: false,
@@ -228,8 +227,8 @@ impl Actor for InstanceActor {
             .on::<WriteConsole>()
             .on::<OpenDisplay>()
             .on::<ConnectDisplay>()
-            .on::<ReadDisplay>()
-            .on::<WriteDisplay>()
+            .on::<ConnectGuest>()
+            .on::<QueryLogin>()
             .on::<QueryGuestAddresses>()
     }
 

@@ -12,6 +12,7 @@ mod task;
 #[cfg(test)]
 pub(crate) mod testing;
 mod transfers;
+mod tunnels;
 mod work_locks;
 
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(crate) use task::Task;
 pub(crate) use transfers::{
     CrossClusterOffer, DumpAccess, DumpFile, Grant, StreamRequest, Subject, Transfers,
 };
+pub(crate) use tunnels::{Server, Socket, TunnelsActor};
 
 use crate::call_output::CallOutput;
 use crate::delays::DelaySockets;
@@ -50,6 +52,7 @@ pub(crate) fn start(system: &System, env: &Arc<NodeEnv>) -> Result<(), SpawnErro
     let actor_env = Arc::clone(env);
     let make = move || NetworksActor::new(Arc::clone(&actor_env));
     env.networks.spawn(system, &node, "networks", make)?;
+    env.tunnels.spawn(system, &node, "tunnels", TunnelsActor::default)?;
     env.delays.spawn(system, &node, "delays", DelaySockets::default)?;
     env.call_output.spawn(system, &node, "call-output", CallOutput::default)
 }

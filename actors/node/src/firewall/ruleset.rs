@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 
 use gantry_hv::kvm::tap_name;
 use gantry_model::config::firewall::{Action, AntiSpoof, Direction, Protocol, Rule};
@@ -107,8 +107,7 @@ impl<'a> Table<'a> {
     }
 
     fn add_antispoof(&mut self, tap: &str, nic: &Nic) {
-        let mac = mac_bytes(&nic.mac);
-        let mac_text = mac.map(|byte| format!("{byte:02x}")).join(":");
+        let mac_text = nic.mac_bytes().map(|byte| format!("{byte:02x}")).join(":");
         self.add_element("macs", format!("\"{tap}\" . {mac_text}"));
         if nic.firewall.antispoof != Some(AntiSpoof::Ip) {
             self.add_element("antispoof", format!("\"{tap}\" : goto check_mac"));
@@ -116,7 +115,7 @@ impl<'a> Table<'a> {
         }
         self.add_element("antispoof", format!("\"{tap}\" : goto check_ip"));
         let mut targets = Vec::new();
-        for address in nic.addresses().chain([IpAddr::V6(link_local_address(mac))]) {
+        for address in nic.addresses().chain([IpAddr::V6(nic.link_local_address())]) {
             let set = if address.is_ipv4() { "ipv4" } else { "ipv6" };
             self.add_element(set, format!("\"{tap}\" . {address}"));
             if let IpAddr::V6(address) = address {
@@ -189,19 +188,6 @@ fn format_rule(rule: &Rule) -> String {
         Action::Drop => "drop".to_owned(),
     });
     words.join(" ")
-}
-
-/// The bytes of a MAC address. Malformed text gives zeros, from which a bridge accepts no frame.
-fn mac_bytes(mac: &str) -> [u8; 6] {
-    let number = u64::from_str_radix(&mac.replace(':', ""), 16).unwrap_or_default();
-    let [_, _, bytes @ ..] = number.to_be_bytes();
-    bytes
-}
-
-/// The link-local address that a guest derives from its MAC address (RFC 4291, appendix A).
-fn link_local_address(mac: [u8; 6]) -> Ipv6Addr {
-    let [a, b, c, d, e, f] = mac;
-    Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
 }
 
 #[cfg(test)]

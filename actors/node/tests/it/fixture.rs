@@ -547,6 +547,7 @@ pub(crate) fn spec(epoch: u64) -> GuestSpec {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        host_key_seed: Default::default(),
         metadata: None,
     }
 }

@@ -52,6 +52,7 @@ fn start(step: StepId, epoch: u64) -> CallNode {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        host_key_seed: Default::default(),
         metadata: None,
     };
     let call = NodeCall::InstanceStart(InstanceStart { spec, paused: false });

@@ -12,6 +12,7 @@ mod remove;
 #[cfg(test)]
 mod tests;
 
+use gantry_model::config::cloud_init::HOST_KEY_SEED;
 use gantry_model::config::images::{Image, ImageChange, ImageContent, ImageKind, image_name_of};
 use gantry_model::config::{Cluster, Instance};
 use gantry_model::deltas::ConfigDelta;
@@ -43,9 +44,10 @@ pub(super) fn new_seed_warning(
 
 /// Refuses image and cloud-init parameters that would have no effect.
 pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result<(), Fault> {
-    if let (Some(_), Some(name)) =
-        (image_name_of(&instance.os), instance.osparams_private.names().next())
-    {
+    if let (Some(_), Some(name)) = (
+        image_name_of(&instance.os),
+        instance.osparams_private.names().find(|name| *name != HOST_KEY_SEED),
+    ) {
         return Err(private_parameter_error(name));
     }
     if image_name_of(&instance.os).is_some() && instance.osparams.contains_key(OS_IMAGE) {

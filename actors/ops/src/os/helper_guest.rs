@@ -105,6 +105,7 @@ impl HelperGuest {
         spec.balloon = guest::check_fits_on_node(state, facts, node, &instance_spec, min_memory)?;
         spec.nics = Vec::new();
         spec.metadata = None;
+        spec.host_key_seed = Default::default();
         Ok(helper)
     }
 

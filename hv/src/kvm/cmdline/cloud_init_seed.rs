@@ -13,6 +13,7 @@ use gantry_model::config::machine::Controller;
 use serde_json::json;
 
 use super::cloud_init_network::network_config;
+use super::host_key::HostKey;
 use super::machine::controller_address;
 use super::{LaunchPlan, escape_commas};
 
@@ -51,6 +52,10 @@ fn seed_files(spec: &GuestSpec, cloud_init: &CloudInit) -> [(&'static str, Strin
     vendor["updates"] = json!({ "network": { "when": ["boot"] } });
     if let Some(user) = &cloud_init.user {
         vendor["user"] = json!({ "name": user });
+    }
+    if let Some(key) = HostKey::derive(spec) {
+        vendor["ssh_keys"] =
+            json!({ "ed25519_private": key.private_file(), "ed25519_public": key.public_line() });
     }
     [
         ("meta-data", meta.to_string()),

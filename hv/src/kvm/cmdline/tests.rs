@@ -66,6 +66,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        host_key_seed: Default::default(),
         metadata: None,
     }
 }

@@ -30,6 +30,7 @@ fn record(n: u128) -> GuestRecord {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        host_key_seed: Default::default(),
         metadata: None,
     };
     GuestRecord {

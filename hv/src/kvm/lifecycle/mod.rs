@@ -8,6 +8,7 @@ pub(crate) mod iothread;
 pub(crate) mod machine_check;
 pub(crate) mod memory;
 pub(crate) mod pinning;
+mod ports;
 pub(crate) mod probe;
 pub(crate) mod rate_limits;
 pub(crate) mod records;

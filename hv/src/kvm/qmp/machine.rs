@@ -15,6 +15,7 @@ commands! {
     "device_del": DeviceDel<'_>;
     "expire_password": ExpirePassword<'_>;
     "getfd": Getfd<'_>;
+    "human-monitor-command": HumanMonitorCommand<'_> => String;
     "netdev_add": NetdevAdd;
     "netdev_del": NetdevDel<'_>;
     "object-add": ObjectAdd;
@@ -47,6 +48,13 @@ pub(crate) struct Balloon {
 
 #[derive(Serialize)]
 pub(crate) struct Cont;
+
+/// For what QMP has no command for. A failure is only a text in the answer.
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct HumanMonitorCommand<'a> {
+    pub(crate) command_line: &'a str,
+}
 
 #[derive(Serialize)]
 pub(crate) struct DeviceAdd(pub(crate) Properties);

@@ -173,6 +173,7 @@ mod tests {
             balloon: None,
             cpu_level: 0,
             cloud_init: None,
+            host_key_seed: Default::default(),
             metadata: None,
         };
         let record = GuestRecord {

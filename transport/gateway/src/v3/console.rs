@@ -10,7 +10,7 @@ use axum::extract::ws::{Message, WebSocket};
 use futures_util::{SinkExt as _, StreamExt as _};
 use gantry_client::{ATTEMPT_TIMEOUT, Client};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::{ConnectDisplay, ConsoleChunk, ReadDisplay, WriteDisplay};
+use gantry_model::messages::{ConnectDisplay, ConsoleChunk, TunnelId};
 use gantry_model::rpc::calls::instance_path;
 use gantry_model::units::Millis;
 use serde_json::{Value, json};
@@ -33,27 +33,25 @@ const INPUT_BYTES_MAX: usize = 16 * 1024;
 struct Console {
     client: Client,
     instance: InstanceUuid,
-    display: Option<u64>,
+    display: Option<TunnelId>,
 }
 
 impl Console {
     async fn read(&self, offset: u64) -> ApiResult<ConsoleChunk> {
         let Self { client, instance, .. } = self;
         let wait = Duration::from_millis(PING_INTERVAL_MS);
-        let Some(connection) = self.display else {
+        let Some(tunnel) = self.display else {
             return Ok(client.read_console(*instance, offset, wait).await?);
         };
-        let message = ReadDisplay { connection, wait: Millis(PING_INTERVAL_MS) };
-        Ok(client.ask(&instance_path(*instance), &message, wait + ATTEMPT_TIMEOUT).await??)
+        Ok(client.read_tunnel(tunnel, Millis(PING_INTERVAL_MS)).await?)
     }
 
     async fn write(&self, bytes: Vec<u8>) -> ApiResult<()> {
         let Self { client, instance, .. } = self;
-        let Some(connection) = self.display else {
+        let Some(tunnel) = self.display else {
             return Ok(client.write_console(*instance, bytes).await?);
         };
-        let message = WriteDisplay { connection, bytes };
-        Ok(client.ask(&instance_path(*instance), &message, ATTEMPT_TIMEOUT).await??)
+        Ok(client.write_tunnel(tunnel, bytes).await?)
     }
 }
 
@@ -113,7 +111,7 @@ async fn relay(
     if is_display {
         let path = instance_path(line.instance);
         let opened = line.client.ask(&path, &ConnectDisplay {}, ATTEMPT_TIMEOUT).await??;
-        line.display = Some(opened.connection);
+        line.display = Some(opened.tunnel);
         hello["password"] = json!(opened.ticket.map(|ticket| ticket.password));
     }
     let line = &*line;

@@ -45,7 +45,8 @@ field_rules! {
     // Neither `limits` nor the CDs are exceptions: hotplug changes them in the running spec, and
     // without it they are pending.
     GuestSpec {
-        current: [instance, name, epoch, network_port, tags, uid_pool, networks, metadata],
+        current: [instance, name, epoch, network_port, tags, uid_pool, networks, metadata,
+            host_key_seed],
         internal: [machine, dimms, balloon, cpu_level],
     }
     Volume {

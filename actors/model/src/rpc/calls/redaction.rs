@@ -1,9 +1,16 @@
 //! Removal of secrets from node calls before they are displayed or stored.
 
 use super::{BackupAction, Hotplug, ImageAction, InstanceRunOsScript, NodeCall, NodeExport};
-use crate::config::{DiskLocation, Volume};
+use crate::config::{DiskLocation, GuestSpec, Volume};
 use crate::oob::PowerControl;
 use crate::params::{PrivateParams, SecretParams};
+
+fn visit_spec(spec: &mut GuestSpec, mut visit: impl FnMut(&mut PrivateParams)) {
+    visit(&mut spec.host_key_seed);
+    if let Some(metadata) = &mut spec.metadata {
+        visit(&mut metadata.private);
+    }
+}
 
 impl NodeCall {
     /// Returns a copy without replication secrets and without the values of hidden parameters.
@@ -11,9 +18,7 @@ impl NodeCall {
     pub fn redacted(&self) -> Self {
         let mut shown = self.clone();
         shown.locations_mut().into_iter().for_each(DiskLocation::redact);
-        if let Some(private) = shown.metadata_private_mut() {
-            *private = private.redacted();
-        }
+        shown.visit_lasting_private(|private| *private = private.redacted());
         shown.redact_transient_secrets();
         shown
     }
@@ -40,9 +45,7 @@ impl NodeCall {
 
     /// Visits all private parameters, and the secrets of a move between clusters.
     pub fn visit_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
-        if let Some(private) = self.metadata_private_mut() {
-            visit(private);
-        }
+        self.visit_lasting_private(&mut visit);
         self.visit_transient_private(visit);
     }
 
@@ -72,24 +75,18 @@ impl NodeCall {
                     visit(&mut new.config.private);
                 }
             }
-            Self::InstanceRunHelper(call) => {
-                if let Some(metadata) = &mut call.spec.metadata {
-                    visit(&mut metadata.private);
-                }
-            }
+            Self::InstanceRunHelper(call) => visit_spec(&mut call.spec, visit),
             _ => {}
         }
     }
 
-    /// The private parameters that the metadata service serves for as long as the guest runs.
-    fn metadata_private_mut(&mut self) -> Option<&mut PrivateParams> {
-        match self {
-            Self::InstanceStart(super::InstanceStart { spec, .. })
-            | Self::InstanceChangeOwner(super::InstanceChangeOwner { spec, .. })
-            | Self::InstanceAccept(super::InstanceAccept { spec, .. }) => {
-                Some(&mut spec.metadata.as_mut()?.private)
-            }
-            _ => None,
+    /// Visits the private parameters that the node keeps for as long as the guest runs.
+    fn visit_lasting_private(&mut self, visit: impl FnMut(&mut PrivateParams)) {
+        if let Self::InstanceStart(super::InstanceStart { spec, .. })
+        | Self::InstanceChangeOwner(super::InstanceChangeOwner { spec, .. })
+        | Self::InstanceAccept(super::InstanceAccept { spec, .. }) = self
+        {
+            visit_spec(spec, visit);
         }
     }
 

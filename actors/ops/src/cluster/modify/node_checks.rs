@@ -133,6 +133,7 @@ fn probe_spec(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        host_key_seed: Default::default(),
         metadata: None,
         uid_pool: super::settings::apply(op, cluster).ok()?.settings.uid_pool,
         limits: Default::default(),
