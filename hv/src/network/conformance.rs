@@ -62,8 +62,9 @@ impl Site {
     }
 
     async fn take_inventory(&self) -> String {
-        shell(&format!("ip rule; ip -4 route show table all type unicast; {}", self.inventory))
-            .await
+        // A rule that is added again gets another priority.
+        let routing = "ip rule | cut -f 2 | sort; ip -4 route show table all type unicast";
+        shell(&format!("{routing}; {}", self.inventory)).await
     }
 }
 
@@ -111,8 +112,8 @@ impl Namespace {
         })
     }
 
-    /// Sends a datagram of `n_bytes` to `address` in `receiver` until it arrives. Returns the source
-    /// address that the receiver saw.
+    /// Sends a datagram of `n_bytes` to `address` in `receiver` until it arrives. Returns the
+    /// source address that the receiver saw.
     ///
     /// # Panics
     /// If it does not arrive whole.

@@ -25,4 +25,7 @@ mod kvm_suspend;
 mod lab;
 mod namespace;
 mod network_conformance;
+mod private_diagnosis;
+mod private_fixture;
+mod private_network;
 mod tiny_guest;

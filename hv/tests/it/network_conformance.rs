@@ -4,6 +4,7 @@ use gantry_hv::network::conformance::{Site, run_suite, shell};
 use gantry_model::config::NicMode;
 
 use crate::namespace::run_in_namespace;
+use crate::private_fixture::{BRIDGE, Cluster};
 
 #[tokio::test]
 #[ignore = "needs root, iproute2 and ethtool"]
@@ -44,4 +45,15 @@ async fn openvswitch() {
     let inventory = "ovs-vsctl list-ports ovs0";
     run_suite(&Site { mode: NicMode::Openvswitch, link: "ovs0".into(), mtu: 1500, inventory })
         .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, iproute2, ethtool, nftables and dnsmasq"]
+async fn private() {
+    if !run_in_namespace().await {
+        return;
+    }
+    Cluster::prepare().await.ensure();
+    let inventory = "cd /sys/class/net; ls gantry800001/brif; cat gantry800001/mtu";
+    run_suite(&Site { mode: NicMode::Private, link: BRIDGE.into(), mtu: 1450, inventory }).await;
 }

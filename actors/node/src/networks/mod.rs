@@ -111,6 +111,6 @@ pub(crate) async fn remove_all(env: &NodeEnv) {
     // The actor answers the second request only when it has finished the first.
     env.networks.tell(NetworksActor::leave);
     if let Err(error) = env.networks.ask(|_, _| ()).await {
-        tracing::warn!(error = %ErrorChain(&error), "the private networks may not have been removed");
+        tracing::warn!(error = %ErrorChain(&error), "private networks may be left");
     }
 }

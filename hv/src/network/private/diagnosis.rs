@@ -134,7 +134,8 @@ pub(super) fn find_taken_ports(listeners: &[Listener]) -> Vec<Problem> {
         };
         let found = problem(
             format!(
-                "{program} has taken port {port} on all addresses, so private networks have no {service}"
+                "{program} has taken port {port} on all addresses, so private networks have no \
+                 {service}"
             ),
             format!("stop it, or make it listen only on the node's own addresses{setting}"),
         );
@@ -183,14 +184,19 @@ async fn probe_tunnels(
         }
         if is_answered(target, HEADER_BYTES).await {
             let text = format!("its tunnel to {address} loses packets of {mtu} bytes");
-            let fix = format!("raise the MTU between the nodes, or lower it with `gantry network modify --mtu BYTES {}`", spec.name);
+            let fix = format!(
+                "raise the MTU between the nodes, or lower it with `gantry network modify --mtu \
+                 BYTES {}`",
+                spec.name
+            );
             return Some(problem(text, fix));
         }
         let command = host_firewall::find_tunnel_command(runner).await;
-        let example = command.map(|command| format!("; on this one, run `{command}`")).unwrap_or_default();
+        let example =
+            command.map(|command| format!("; on this one, run `{command}`")).unwrap_or_default();
         Some(problem(
-            format!("its tunnel to {address} carries no packets, so guests there cannot be reached"),
-            format!("let UDP port {VXLAN_PORT} pass between the nodes, in both directions{example}"),
+            format!("its tunnel to {address} carries no packets, so guests there are unreachable"),
+            format!("let UDP port {VXLAN_PORT} pass both ways between the nodes{example}"),
         ))
     });
     futures_util::future::join_all(probes).await.into_iter().flatten().collect()

@@ -142,6 +142,8 @@ fn write_files(dir: &Path, group: Gid, files: &[(&str, String)]) -> io::Result<(
     Ok(())
 }
 
+/// Replies are broadcast, because for a unicast dnsmasq would replace the node's permanent neighbor
+/// entry of the guest with one that expires.
 fn render_config(spec: &NetworkSpec, dir: &Path, user: &str, group: &str) -> String {
     let NetworkSpec { domain, subnet, subnet6, gateway, options, .. } = spec;
     let bridge = spec.vni.bridge_name();
@@ -162,6 +164,7 @@ cache-size=1000
 leasefile-ro
 dhcp-hostsfile={dir}/{LEASES_FILE}
 dhcp-authoritative
+dhcp-broadcast
 dhcp-ignore-names
 dhcp-ignore-clid
 dhcp-lease-max={n_leases}
@@ -208,15 +211,15 @@ fn list(values: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
 ///
 /// Only the first NIC of an instance has names. The first label of an instance's name is a name
 /// too, for the instance that is called exactly that, or else for the oldest one.
-fn named_members(spec: &NetworkSpec) -> Vec<(&NetworkMember, Vec<&str>)> {
+fn named_members(members: &[NetworkMember]) -> Vec<(&NetworkMember, Vec<&str>)> {
     let mut owners = BTreeMap::new();
-    for (position, member) in spec.members.iter().enumerate() {
+    for (position, member) in members.iter().enumerate() {
         owners.entry(member.name.as_str()).or_insert(position);
     }
-    for (position, member) in spec.members.iter().enumerate() {
+    for (position, member) in members.iter().enumerate() {
         owners.entry(first_label(member)).or_insert(position);
     }
-    let mut members: Vec<_> = spec.members.iter().map(|member| (member, Vec::new())).collect();
+    let mut members: Vec<_> = members.iter().map(|member| (member, Vec::new())).collect();
     for (name, position) in owners {
         members[position].1.push(name);
     }
@@ -243,11 +246,49 @@ fn render_leases(spec: &NetworkSpec) -> String {
 /// All names are below the network's domain, so that no instance can take that of an outside host.
 fn render_names(spec: &NetworkSpec) -> String {
     let mut text = String::new();
-    for (member, names) in named_members(spec).into_iter().filter(|(_, names)| !names.is_empty()) {
+    for (member, names) in
+        named_members(&spec.members).into_iter().filter(|(_, names)| !names.is_empty())
+    {
         let names: String = names.iter().map(|name| format!(" {name}.{}", spec.domain)).collect();
         for address in &member.addresses {
             text += &format!("{address}{names}\n");
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::ids::{InstanceUuid, NodeUuid};
+    use uuid::Uuid;
+
+    use super::*;
+
+    /// The host names of each NIC, given the name of its instance.
+    fn host_names(instances: &[&str]) -> Vec<String> {
+        let member = |name: &&str| NetworkMember {
+            instance: InstanceUuid(Uuid::nil()),
+            name: name.parse().expect("a name"),
+            node: NodeUuid(Uuid::nil()),
+            mac: String::new(),
+            addresses: Vec::new(),
+        };
+        let members: Vec<_> = instances.iter().map(member).collect();
+        named_members(&members).into_iter().map(|(_, names)| names.join(" ")).collect()
+    }
+
+    #[test]
+    fn a_short_name_belongs_to_the_oldest_instance() {
+        assert_eq!(host_names(&["web.b", "web.a"]), ["web web.b", "web.a"]);
+    }
+
+    #[test]
+    fn an_instance_keeps_its_exact_name_from_an_older_one() {
+        assert_eq!(host_names(&["web.b", "web"]), ["web.b", "web"]);
+    }
+
+    #[test]
+    fn only_the_first_nic_of_an_instance_has_names() {
+        assert_eq!(host_names(&["web.a", "web.a"]), ["web web.a", ""]);
+    }
 }

@@ -1,6 +1,6 @@
 //! Lets the node forward packets for NAT, without making it a router between its own networks.
 //!
-//! IPv4 forwarding is turned on for single interfaces, so `net.ipv4.ip_forward` keeps saying whether
+//! IPv4 forwarding is turned on for single interfaces, so `net.ipv4.ip_forward` still says whether
 //! anything else on the machine wants it. IPv6 only has a switch for all interfaces.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -168,12 +168,17 @@ impl Table {
         })
     }
 
+    /// The command `iptables` may belong to either version.
+    fn iptables_program(&self) -> &'static str {
+        if self.name.is_empty() { "iptables-legacy" } else { "iptables" }
+    }
+
     fn describe_owner(&self, hook: Hook) -> String {
         match self.owner(hook) {
             Owner::Ufw => "ufw".to_owned(),
             Owner::Firewalld => "firewalld".to_owned(),
             Owner::Docker => "Docker's firewall".to_owned(),
-            Owner::Iptables => "iptables".to_owned(),
+            Owner::Iptables => self.iptables_program().to_owned(),
             Owner::Nftables => format!("the nftables table {}", self.name),
         }
     }
@@ -193,8 +198,9 @@ impl Table {
 
     fn bridge_fix(&self, chain: &Chain, hook: Hook) -> String {
         let bridges = format!("{BRIDGE_PREFIX}+");
+        let program = self.iptables_program();
         let iptables =
-            |chain: &str, side: &str| format!("iptables -I {chain} -{side} {bridges} -j ACCEPT");
+            |chain: &str, side: &str| format!("{program} -I {chain} -{side} {bridges} -j ACCEPT");
         let nft = |side: &str| {
             format!(
                 "nft insert rule {} {} {side}ifname '\"{BRIDGE_PREFIX}*\"' accept",
@@ -207,7 +213,8 @@ impl Table {
             (Owner::Ufw, Hook::Input) => format!("run `ufw allow in on {bridges}` there"),
             (Owner::Ufw, Hook::Forward) => {
                 format!(
-                    "run `ufw route allow in on {bridges} && ufw route allow out on {bridges}` there"
+                    "run `ufw route allow in on {bridges} && ufw route allow out on {bridges}` \
+                     there"
                 )
             }
             (Owner::Firewalld, _) => format!(
@@ -241,7 +248,8 @@ impl Table {
                 )
             }
             Owner::Docker | Owner::Iptables => {
-                format!("iptables -I INPUT -p udp --dport {VXLAN_PORT} -j ACCEPT")
+                let program = self.iptables_program();
+                format!("{program} -I INPUT -p udp --dport {VXLAN_PORT} -j ACCEPT")
             }
             Owner::Nftables => format!(
                 "nft insert rule {} {} udp dport {VXLAN_PORT} accept",
@@ -272,4 +280,61 @@ pub(super) async fn find_problems(runner: &dyn CommandRunner) -> Result<Vec<Prob
 /// The command that opens this node's firewall for tunnels, if it has one that may block them.
 pub(super) async fn find_tunnel_command(runner: &dyn CommandRunner) -> Option<String> {
     read_tables(runner).await.ok()?.iter().find_map(Table::tunnel_command)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fixes(ruleset: &str) -> Vec<String> {
+        let problems = parse_nft(ruleset).into_iter().flat_map(|table| table.find_problems());
+        problems.map(|problem| problem.fix).collect()
+    }
+
+    /// A table whose input chain jumps to the chain `inner`, and then ends with `last`.
+    fn table(name: &str, inner: &str, inner_rule: &str, last: &str) -> String {
+        format!(
+            "table {name} {{\n\tset s {{\n\t\ttype ifname\n\t}}\n\n\tchain INPUT {{\n\
+             \t\ttype filter hook input priority filter; policy accept;\n\
+             \t\tjump {inner}\n\t\t{last}\n\t}}\n\n\tchain {inner} {{\n\t\t{inner_rule}\n\t}}\n}}\n"
+        )
+    }
+
+    #[test]
+    fn a_chain_blocks_if_it_ends_by_dropping_everything() {
+        for (last, n_problems) in [
+            ("drop", 1),
+            ("counter packets 3 bytes 120 drop", 1),
+            ("reject with icmpx admin-prohibited", 1),
+            ("tcp dport 23 drop", 0),
+            ("accept", 0),
+        ] {
+            assert_eq!(fixes(&table("inet host", "x", "return", last)).len(), n_problems, "{last}");
+        }
+    }
+
+    #[test]
+    fn a_rule_for_the_bridges_counts_only_if_a_jump_leads_to_it() {
+        let ruleset = table("inet host", "x", "iifname \"gantry*\" accept", "drop");
+        assert_eq!(fixes(&ruleset), [""; 0]);
+        assert_eq!(fixes(&ruleset.replace("jump x", "counter")).len(), 1);
+    }
+
+    #[test]
+    fn the_fix_uses_the_program_that_owns_the_table() {
+        for (name, inner, command) in [
+            ("ip filter", "ufw-before-input", "`ufw allow in on gantry+`"),
+            ("inet firewalld", "filter_INPUT_ZONES", "`firewall-cmd "),
+            ("ip filter", "x", "`iptables -I INPUT "),
+            ("inet host", "x", "`nft insert rule inet host INPUT "),
+        ] {
+            let fixes = fixes(&table(name, inner, "return", "drop"));
+            assert!(fixes[0].contains(command), "{fixes:?}");
+        }
+    }
+
+    #[test]
+    fn gantrys_own_tables_are_no_problem() {
+        assert_eq!(fixes(&table("inet gantry_net_1", "x", "return", "drop")), [""; 0]);
+    }
 }

@@ -152,9 +152,11 @@ impl Forwards {
         for forward in &spec.forwards {
             let member = spec.members.iter().find(|member| member.instance == forward.instance);
             let Some(member) = member else { continue };
-            if forward.keeps_source && member.node != topology.node {
-                continue;
-            }
+            // Replies leave through the guest's node, so only that one can keep the source. The
+            // others still forward for their own guests, which cannot reach any node.
+            let keeps_source = forward.keeps_source && member.node == topology.node;
+            let inputs =
+                if forward.keeps_source && !keeps_source { "iifname @bridges" } else { "" };
             let transport = forward.port.transport;
             let port = forward.port.number;
             for address in &member.addresses {
@@ -164,14 +166,12 @@ impl Forwards {
                 };
                 let target = SocketAddr::new(*address, forward.guest_port.get());
                 self.destination_rules.push(format!(
-                    "meta nfproto {version} {transport} dport {port} dnat {family} to {target}"
+                    "{inputs} meta nfproto {version} {transport} dport {port} dnat {family} to \
+                     {target}"
                 ));
                 // The guest would answer a client in its own network directly, past the NAT.
-                let clients = if forward.keeps_source {
-                    format!("{family} saddr {subnet}")
-                } else {
-                    String::new()
-                };
+                let clients =
+                    if keeps_source { format!("{family} saddr {subnet}") } else { String::new() };
                 self.source_rules.push(format!(
                     "{family} daddr {address} {clients} meta l4proto {transport} ct original \
                      proto-dst {port} snat {family} to {source}"

@@ -15,7 +15,7 @@ use super::tools::{IP, SS, check_support};
 use super::{diagnosis, host_firewall};
 use crate::error::HvError;
 
-/// How long the name of a node may take to resolve. Every change of the node's networks waits for it.
+/// How long the name of a node may take to resolve. Changes of the networks wait for it.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A route with a shorter prefix is a default route. VPNs split that into two halves.
