@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{Applied, ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
+use gantry_model::config::exports::FoundExport;
 use gantry_model::config::os::OsDefinition;
 use gantry_model::config::running::GuestSettings;
 use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange};
@@ -28,7 +29,7 @@ use gantry_model::params::{
 };
 use gantry_model::rpc::calls::node_path;
 use gantry_model::rpc::facts::{
-    CompatibleVersions, DiskCapacity, Fact, FactQuery, Facts, MovableGuest,
+    CompatibleVersions, DiskCapacity, Fact, FactQuery, Facts, MovableGuest, NetworkSurvey,
 };
 use gantry_model::rpc::report::{GuestReport, GuestState, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
@@ -217,6 +218,10 @@ pub(crate) struct Fixture {
     pub(super) allocator_answer: Fact,
     /// A node on which all images are missing.
     pub(super) node_without_images: Option<NodeUuid>,
+    /// The routes and ports of each node; by default it has none.
+    pub(super) surveys: BTreeMap<NodeUuid, NetworkSurvey>,
+    /// Replaces the backup that every repository has.
+    pub(super) backup: Option<Box<FoundExport>>,
 }
 
 impl Fixture {
@@ -255,6 +260,8 @@ impl Fixture {
             hook_scripts: HookScripts::default(),
             allocator_answer: Fact::No { reason: "there is no such program".into() },
             node_without_images: None,
+            surveys: BTreeMap::new(),
+            backup: None,
         };
         fixture.init(node(1));
         let additions = [2, 3].map(|number| ConfigDelta::NodeAdd(Box::new(node(number))));
@@ -443,7 +450,9 @@ impl Fixture {
             }
             FactQuery::CanRun(_) => self.can_run.clone(),
             FactQuery::HealthCheck(request) => self.nodes.check_health(node, request),
-            FactQuery::NetworkSurvey { .. } => Fact::NetworkSurvey(Box::default()),
+            FactQuery::NetworkSurvey { .. } => {
+                Fact::NetworkSurvey(Box::new(self.surveys.get(&node).cloned().unwrap_or_default()))
+            }
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
@@ -452,7 +461,7 @@ impl Fixture {
             FactQuery::Catalog { .. } => Fact::Catalog(super::samples::backups::catalog()),
             FactQuery::PrunePreview { .. } => Fact::Backups(Vec::new()),
             FactQuery::Backup { .. } | FactQuery::CrossClusterOffer { .. } => {
-                Fact::Export(super::samples::backups::stored_backup())
+                Fact::Export(self.backup.clone().or_else(super::samples::backups::stored_backup))
             }
             FactQuery::CallOutput { .. } => Fact::CallOutput { lines: Vec::new(), progress: None },
             FactQuery::Volumes => Fact::Volumes(Vec::new()),

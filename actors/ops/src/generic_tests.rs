@@ -610,7 +610,9 @@ fn only_new_ids_depend_on_the_seed() {
             | OpCode::InstanceTakeSnapshot(_)
             | OpCode::InstanceRecreateDisks(_)
             | OpCode::InstanceReplaceDisks(_) => true,
-            op => matches!(op, OpCode::GroupAdd(_) | OpCode::NetworkAdd(_)),
+            op => {
+                matches!(op, OpCode::GroupAdd(_) | OpCode::NetworkAdd(_) | OpCode::NetworkCreate(_))
+            }
         };
         assert_eq!(same, !generates_ids, "{}", sample.name);
     }

@@ -8,6 +8,7 @@ pub(super) mod firewall;
 pub(super) mod images;
 pub(super) mod model;
 pub(super) mod notifications;
+pub(super) mod private_networks;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -470,6 +471,7 @@ fn build_all() -> Vec<Sample> {
         disks::all(),
         exports::all(),
         firewall::all(),
+        private_networks::all(),
         notifications::all(),
         images::all(),
         backups::all(),

@@ -261,3 +261,107 @@ fn send(
         (node, reply.unwrap_or_else(|error| Err(Fault::from_ask(&error))))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::config::NetworkOptions;
+    use gantry_model::config::private_network::Vni;
+    use uuid::Uuid;
+
+    use super::*;
+
+    const PEERS_VERSION: u64 = 7;
+
+    fn id(number: u128) -> NetworkUuid {
+        NetworkUuid(Uuid::from_u128(number))
+    }
+
+    /// Networks with these numbers, all at version 1.
+    fn desired(numbers: &[u128]) -> Desired {
+        let spec = |uuid| NetworkSpec {
+            uuid,
+            name: "lab".parse().unwrap(),
+            vni: Vni(1),
+            domain: "lab.internal".to_owned(),
+            subnet: "10.9.0.0/24".parse().unwrap(),
+            gateway: "10.9.0.1".parse().unwrap(),
+            subnet6: "fd00:9::/64".parse().unwrap(),
+            gateway6: "fd00:9::1".parse().unwrap(),
+            options: NetworkOptions::default(),
+            node_addresses: BTreeMap::new(),
+            members: Vec::new(),
+            forwards: Vec::new(),
+        };
+        let uuids = numbers.iter().copied().map(id);
+        let networks = uuids.map(|uuid| (uuid, Versioned { version: 1, value: spec(uuid) }));
+        let peers = Versioned { version: PEERS_VERSION, value: Vec::new() };
+        Desired { peers, networks: networks.collect() }
+    }
+
+    /// A node with the current peers, and with these numbers and versions of networks.
+    fn status(networks: &[(u128, u64)]) -> NetworksStatus {
+        NetworksStatus {
+            peers: Some(PEERS_VERSION),
+            networks: networks.iter().map(|(number, version)| (id(*number), *version)).collect(),
+            ..NetworksStatus::default()
+        }
+    }
+
+    fn only_list(numbers: &[u128]) -> Update<'static> {
+        Update { networks: numbers.iter().copied().map(id).collect(), peers: None, network: None }
+    }
+
+    #[test]
+    fn a_node_that_has_not_answered_gets_only_the_list() {
+        assert_eq!(desired(&[1, 2]).update_for(true, None), only_list(&[1, 2]));
+    }
+
+    #[test]
+    fn a_node_that_has_everything_needs_no_message() {
+        let status = status(&[(1, 1), (2, 1)]);
+        assert!(!desired(&[1, 2]).update_for(true, Some(&status)).changes(&status));
+    }
+
+    #[test]
+    fn outdated_and_missing_networks_are_sent_one_at_a_time() {
+        let desired = desired(&[1, 2, 3]);
+        let mut status = status(&[(1, 0), (2, 1)]);
+        for number in [1, 3] {
+            let update = desired.update_for(true, Some(&status));
+            assert!(update.changes(&status));
+            let network = Some(&desired.networks[&id(number)]);
+            assert_eq!(update, Update { network, ..only_list(&[1, 2, 3]) });
+            status.networks.insert(id(number), 1);
+        }
+    }
+
+    #[test]
+    fn the_peers_are_sent_if_they_are_outdated_or_missing() {
+        let desired = desired(&[1]);
+        for peers in [None, Some(PEERS_VERSION - 1)] {
+            let status = NetworksStatus { peers, ..status(&[(1, 1)]) };
+            let update = desired.update_for(true, Some(&status));
+            assert!(update.changes(&status));
+            assert_eq!(update, Update { peers: Some(&desired.peers), ..only_list(&[1]) });
+        }
+    }
+
+    #[test]
+    fn a_node_is_told_to_drop_a_removed_network() {
+        let desired = desired(&[1]);
+        let status = status(&[(1, 1), (2, 1)]);
+        let update = desired.update_for(true, Some(&status));
+        assert!(update.changes(&status));
+        assert_eq!(update, only_list(&[1]));
+    }
+
+    #[test]
+    fn a_node_without_guests_drops_its_networks_and_then_needs_nothing() {
+        let desired = desired(&[1]);
+        for (status, changes) in [(status(&[(1, 0)]), true), (NetworksStatus::default(), false)] {
+            let update = desired.update_for(false, Some(&status));
+            assert_eq!(update.changes(&status), changes);
+            assert_eq!(update, only_list(&[]));
+        }
+    }
+}

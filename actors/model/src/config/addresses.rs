@@ -87,7 +87,7 @@ impl fmt::Display for Subnet {
 }
 
 impl Subnet {
-    /// The subnet with this prefix length that contains `address`; `None` if the prefix is too long.
+    /// The subnet with this prefix length that contains `address`; `None` if that is too long.
     #[must_use]
     pub fn containing(address: IpAddr, prefix_len: u8) -> Option<Self> {
         IpNet::new(address, prefix_len).ok().map(|net| Self(net.trunc()))

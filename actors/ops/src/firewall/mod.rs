@@ -121,8 +121,8 @@ fn describe(state: &ClusterState, name: &RuleSetName) -> Result<RuleSetInfo, Fau
     Ok(RuleSetInfo { name: name.clone(), rules, networks, interfaces })
 }
 
-/// Refuses to switch the NICs that `is_affected` selects to a mode without a packet filter if one of
-/// them is filtered, because its guest could not start any more.
+/// Refuses to switch the NICs that `is_affected` selects to a mode without a packet filter if one
+/// of them is filtered, because its guest could not start any more.
 /// `field` names the setting in the error.
 pub(crate) fn check_loss_of_filter(
     state: &ClusterState,

@@ -7,6 +7,8 @@ mod add;
 mod capture;
 mod copy;
 #[cfg(test)]
+mod host_key_tests;
+#[cfg(test)]
 mod kvm_tests;
 mod remove;
 #[cfg(test)]

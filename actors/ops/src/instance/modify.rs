@@ -263,6 +263,7 @@ impl LogicalUnit for InstanceSetParams {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let mut plan = build_plan(self, state, facts)?;
+        state.check_network_owners(&plan.new)?;
         super::snapshots::check_no_snapshots(&plan.old, disks_only_in(&plan.old, &plan.new))?;
         crate::steps::exclusive::check(state, plan.new.nodes(), plan.created_or_converted_disks())?;
         if sets_os(self) {

@@ -26,7 +26,8 @@ impl LogicalUnit for NetworkRemove {
             let users = state.network_users(network.uuid);
             return match format_names(users.iter().map(|instance| &instance.name)) {
                 Some(names) => Err(wrong_state(format!(
-                    "these instances use network {}: {names}; remove them or their interfaces first",
+                    "these instances use network {}: {names}; remove them or their interfaces \
+                     first",
                     network.name
                 ))),
                 None => Ok(network.as_ref().clone()),

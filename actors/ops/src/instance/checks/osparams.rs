@@ -86,7 +86,9 @@ impl<'a> OsParams<'a> {
         let has_image = self.public.contains_key(OS_IMAGE);
         let is_for_cloud_init = |name: &&str| has_image && cloud_init::PARAMETERS.contains(name);
         let public = self.public.keys().map(String::as_str).filter(|name| !is_for_cloud_init(name));
-        let mut names = public.chain(self.private.names()).chain(self.secret.names());
+        let is_seed = |name: &&str| has_image && *name == cloud_init::HOST_KEY_SEED;
+        let private = self.private.names().filter(|name| !is_seed(name));
+        let mut names = public.chain(private).chain(self.secret.names());
         match names.find(|name| os.is_empty() && *name != OS_IMAGE) {
             Some(name) => refuse(format!(
                 "unknown OS parameter {name:?}: unless you name an OS with -o, only {OS_IMAGE} is \
