@@ -5,6 +5,7 @@
 
 use gantry_client::ClientError;
 use gantry_master::CertificateSigner;
+use gantry_model::config::cloud_init::HOST_KEY_SEED;
 use gantry_model::errors::FaultCode;
 use gantry_model::names::SecretName;
 use gantry_model::opcodes::{InstanceCreate, NewJob, OpCode, OpRequest};
@@ -19,11 +20,12 @@ const AGENT: MachineNumber = MachineNumber(2);
 const VALUE: &str = "hunter2";
 
 fn create(name: &str) -> InstanceCreate {
-    let private = [("key".to_owned(), VALUE.to_owned())].into_iter().collect();
+    // The seed is also part of the call that starts the guest.
+    let private = ["key", HOST_KEY_SEED].map(|name| (name.to_owned(), VALUE.to_owned()));
     let secret: PrivateParams = [("pass".to_owned(), VALUE.to_owned())].into_iter().collect();
     InstanceCreate {
         os_type: Some("debian".into()),
-        osparams_private: private,
+        osparams_private: private.into_iter().collect(),
         osparams_secret: secret.into(),
         ..ops::create(name, AGENT)
     }

@@ -15,18 +15,18 @@ use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
 use gantry_model::messages::{
     AcquireLocks, AnnounceAbsence, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob,
     CertificateIssue, CertificateRenew, CertificateRevoke, ChangeAdoption, ChangeJobPriority,
-    ChangeQueue, ClusterKeyFetch, ConfirmMaster, ConnectDisplay, ExpediteStop, ExportState,
-    FollowMaster, GatherFacts, HandOver, HoldMasterIp, ImportObjects, InstallTerm,
+    ChangeQueue, ClusterKeyFetch, ConfirmMaster, ConnectDisplay, ConnectGuest, ExpediteStop,
+    ExportState, FollowMaster, GatherFacts, HandOver, HoldMasterIp, ImportObjects, InstallTerm,
     JobControlChanged, Join, LeaveCluster, MasterFailover, MasterHasChanged, Merge, MoveToCluster,
     OpenDisplay, PauseWatcher, Ping, PingOthers, PlanJob, PutFile, QueryActorTree, QueryActors,
     QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents, QueryFields, QueryFlight,
     QueryGuestAddresses, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryLocalGuests,
-    QueryLocks, QueryRevocationList, QueryStamp, QueryTable, QueryThisNode, QueryTrust, QueryUsage,
-    QueryUsageHistory, QueryVolumeDetails, ReadConsole, ReadDisplay, ReadLocalConsole,
+    QueryLocks, QueryLogin, QueryRevocationList, QueryStamp, QueryTable, QueryThisNode, QueryTrust,
+    QueryUsage, QueryUsageHistory, QueryVolumeDetails, ReadConsole, ReadLocalConsole, ReadTunnel,
     RelayRenewal, ReleaseLocks, ReleaseMasterIp, RenewLease, Report, ReportLocal, ReportReplicas,
-    RunOnce, RunShell, SearchTags, SelfFence, StartLocally, StopLocally, SubmitJobs, TokenIssue,
-    WaitJob, WriteConsole, WriteDisplay, WriteLocalConsole, cluster_path, inspector_path, job_path,
-    local_path, locks_path, master_ip_path,
+    RunOnce, RunShell, SearchTags, SelfFence, StartLocally, StopLocally, SubmitJobs, SyncNetworks,
+    TokenIssue, TunnelId, WaitJob, WriteConsole, WriteLocalConsole, WriteTunnel, cluster_path,
+    inspector_path, job_path, local_path, locks_path, master_ip_path, networks_path,
 };
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
@@ -142,7 +142,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     ];
     let more = machine_messages(cluster).into_iter().chain(merge_messages(cluster));
     let more = more.chain(gateway_messages(&node, &guest));
-    let more = more.chain(workflow_messages());
+    let more = more.chain(network_messages(second, &guest)).chain(workflow_messages());
     entries.into_iter().chain(report_messages(&to)).chain(more).collect()
 }
 
@@ -156,7 +156,7 @@ fn report_messages(to: &ActorPath) -> [MessageEntry; 5] {
     ]
 }
 
-fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [MessageEntry; 8] {
+fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [MessageEntry; 6] {
     [
         entry::<QueryStamp>(&cluster_path()),
         entry::<QueryUsage>(node),
@@ -164,8 +164,17 @@ fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [MessageEntry; 8] {
         entry::<QueryThisNode>(&local_path()),
         entry::<QueryVolumeDetails>(&local_path()),
         entry::<ConnectDisplay>(guest),
-        entry::<ReadDisplay>(guest),
-        entry::<WriteDisplay>(guest),
+    ]
+}
+
+fn network_messages(node: NodeUuid, guest: &ActorPath) -> [MessageEntry; 5] {
+    let tunnels = TunnelId { node, connection: 0 }.path();
+    [
+        entry::<SyncNetworks>(&networks_path(node)),
+        entry::<ConnectGuest>(guest),
+        entry::<QueryLogin>(guest),
+        entry::<ReadTunnel>(&tunnels),
+        entry::<WriteTunnel>(&tunnels),
     ]
 }
 
@@ -496,6 +505,12 @@ fn network_opcodes() -> Vec<(&'static str, Value)> {
     connect["network_link"] = json!("br1");
     vec![
         ("NETWORK_ADD", json!({ "network_name": "net1", "network": "10.0.0.0/29" })),
+        ("NETWORK_CREATE", json!({ "network_name": "lab" })),
+        (
+            "NETWORK_ADD_FORWARD",
+            json!({ "network_name": "lab", "port": "80", "instance_name": "web1" }),
+        ),
+        ("NETWORK_REMOVE_FORWARD", json!({ "network_name": "lab", "port": "80" })),
         ("NETWORK_CONNECT", connect),
         ("NETWORK_DISCONNECT", in_group),
         ("NETWORK_SET_FIREWALL", json!({ "network_name": "net1" })),
