@@ -20,11 +20,39 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
         let user = ["/usr/bin/setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"];
         args.extend(user.map(OsString::from));
     }
-    args.extend([program, "demo".into(), "--directory".into(), test_dir.join("d").into()]);
+    args.extend([program, "demo".into(), "--offline".into()]);
+    args.extend(["--directory".into(), test_dir.join("d").into()]);
     let output = Program::start(&test_dir, &args, &[], None).wait();
     let stdout = output.success();
-    assert!(stdout.contains("== Done"), "{output}");
+    assert!(stdout.lines().last().is_some_and(|line| line.starts_with("== Done")), "{output}");
+    assert!(stdout.contains("running INSTANCE_CREATE(db1)"), "{output}");
+    assert!(stdout.contains("success INSTANCE_CREATE(db1)"), "{output}");
+    for word in ["warning", "error", "xen-br0"] {
+        assert!(!stdout.to_lowercase().contains(word), "{output}");
+    }
     assert_eq!(test_dir.find_processes(), [], "the demo leaves processes behind");
+}
+
+#[test]
+fn a_demo_that_is_interrupted_during_a_job_leaves_nothing_behind() {
+    let test_dir = TestDir::new();
+    let temporary = test_dir.join("t");
+    std::fs::create_dir(&temporary).expect("created");
+    let args = [GANTRY, "demo", "--offline"].map(OsString::from);
+    let env = [("TMPDIR", path_str(&temporary).to_owned())];
+    let mut demo = Program::start(&test_dir, &args, &env, None);
+    eventually("the demo migrates its guest", || {
+        if let Some(output) = demo.try_wait() {
+            panic!("the demo ended: {output}");
+        }
+        demo.stdout().contains("instance migrate").then_some(())
+    });
+
+    let output = demo.terminate();
+
+    assert!(output.failure(1).contains("interrupted"), "{output}");
+    assert_eq!(test_dir.find_processes(), [], "the demo leaves processes behind");
+    assert_eq!(temporary.read_dir().expect("our directory").count(), 0, "it leaves files behind");
 }
 
 #[test]
@@ -35,7 +63,8 @@ fn demo_with_keep_prints_a_login_and_a_command_to_stop_it() {
         let args: Vec<OsString> = args.iter().map(OsString::from).collect();
         Program::start(&test_dir, &args, &[], None).wait().success().to_owned()
     };
-    let output = run(&[GANTRY, "demo", "--keep", "--directory", path_str(&test_dir.join("d"))]);
+    let directory = test_dir.join("d");
+    let output = run(&[GANTRY, "demo", "--offline", "--keep", "--directory", path_str(&directory)]);
     let value =
         |label: &str| output.lines().find_map(|line| line.strip_prefix(label)).expect(label).trim();
     let login = format!("{}:{}", value("User:"), value("Password:"));

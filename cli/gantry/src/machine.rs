@@ -159,7 +159,8 @@ impl Machine for LocalMachine {
         args: DemoArgs,
         print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
-        let options = DemoOptions { directory: args.directory, keep: args.keep };
+        let DemoArgs { directory, keep, offline } = args;
+        let options = DemoOptions { directory, keep, offline };
         Box::pin(
             async move { run_demo(options, print).await.map_err(machine_error("show the demo")) },
         )

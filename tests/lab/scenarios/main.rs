@@ -9,6 +9,7 @@ mod cloud;
 mod conformance;
 mod containers;
 mod crash;
+mod demo;
 mod disks;
 mod drbd;
 mod exchange;

@@ -112,7 +112,9 @@ impl Step {
             Self::Deny => run_line("cargo deny --locked --workspace check licenses bans sources"),
             Self::Web => build::check_web(),
             Self::Docs => run(lint("doc --no-deps").env("RUSTDOCFLAGS", "-D warnings")),
-            Self::Demo => run(command_line("timeout 300").arg(build::build_program()?).arg("demo")),
+            Self::Demo => run(command_line("timeout 300")
+                .arg(build::build_program()?)
+                .args(["demo", "--offline"])),
             Self::CodeSize => code_size::check(&build::build_program()?),
             Self::Build => build::build_tests(),
             Self::Tests => run_line("cargo xtask test"),

@@ -28,6 +28,9 @@ enum Task {
         /// Leave the cluster running, and print the address and login of its web interface
         #[arg(long)]
         keep: bool,
+        /// Download nothing, even if the guest then cannot run Linux
+        #[arg(long)]
+        offline: bool,
         /// Directory for the cluster; the default is a temporary one
         #[arg(long, value_name = "DIR")]
         directory: Option<PathBuf>,
@@ -73,9 +76,9 @@ fn main() -> ExitCode {
 
 fn run_task(task: Task) -> Result<()> {
     match task {
-        Task::Demo { keep, directory } => {
+        Task::Demo { keep, offline, directory } => {
             let mut demo = std::process::Command::new(build::build_program()?);
-            demo.arg("demo").args(keep.then_some("--keep"));
+            demo.arg("demo").args(keep.then_some("--keep")).args(offline.then_some("--offline"));
             if let Some(directory) = directory {
                 demo.arg("--directory").arg(directory);
             }

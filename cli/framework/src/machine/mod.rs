@@ -175,6 +175,8 @@ pub struct DemoArgs {
     pub directory: Option<PathBuf>,
     /// Whether to leave the cluster running at the end.
     pub keep: bool,
+    /// Whether to do without Linux rather than download it.
+    pub offline: bool,
 }
 
 /// The category of a [`MachineError`], which determines the exit code.

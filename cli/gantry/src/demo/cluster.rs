@@ -1,19 +1,22 @@
 //! The demo cluster: its directory, its daemons, and helpers that run commands against it.
 
 use std::net::UdpSocket;
+use std::ops::RangeInclusive;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gantry_daemon::{DaemonError, StateDir};
-use gantry_host::{Command, CommandRunner, ImagePaths, ProcessIdentity, RealRunner};
-use gantry_hv::test_guest::TINY_GUEST_IMAGE;
+use gantry_host::{
+    Command, CommandRunner, Output, ProcessError, ProcessIdentity, RealRunner,
+    find_argument_values, find_by_arguments,
+};
 use gantry_model::params::HypervisorKind;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use super::Printer;
 use super::web::{USER, WebInterface};
+use super::{Printer, print_heading};
 
 /// How long a daemon may take to answer after its start.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,6 +26,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The pause before a command is repeated. A shorter one takes processor time from the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 struct DemoNode {
     state_dir: PathBuf,
@@ -36,6 +42,7 @@ pub(super) struct DemoCluster {
     /// Dropping this removes the directory. `None` if the user chose the directory or keeps it.
     temporary: Option<TempDir>,
     nodes: Vec<DemoNode>,
+    may_have_guests: bool,
 }
 
 impl DemoCluster {
@@ -65,12 +72,11 @@ impl DemoCluster {
                 daemon: None,
             });
         }
-        Ok(Self { program, directory, temporary, nodes })
+        Ok(Self { program, directory, temporary, nodes, may_have_guests: false })
     }
 
-    pub(super) fn print_heading(&self, text: &str, print: Printer<'_>) {
-        print("");
-        print(&format!("== {text}"));
+    pub(super) fn node_numbers(&self) -> RangeInclusive<usize> {
+        1..=self.nodes.len()
     }
 
     /// Nodes are numbered from 1, as in their names.
@@ -78,22 +84,20 @@ impl DemoCluster {
         &self.nodes[node - 1].state_dir
     }
 
-    /// Writes the guest image and adds its directory to each node's allowed image paths.
-    pub(super) fn write_guest_image(&self) -> Result<PathBuf, DaemonError> {
-        let path = self.directory.join("tiny.img");
-        let failed = DaemonError::context("write the image of the guest");
-        std::fs::write(&path, TINY_GUEST_IMAGE).map_err(failed)?;
-        let allowed = format!("{}\n", self.directory.display());
-        for node in &self.nodes {
-            let list = node.state_dir.join(ImagePaths::FILE);
-            std::fs::write(list, &allowed).map_err(DaemonError::context("allow the image"))?;
-        }
-        Ok(path)
+    /// Records that the cluster is complete, and is about to get guests.
+    pub(super) fn expect_guests(&mut self) {
+        self.may_have_guests = true;
     }
 
+    pub(super) fn may_have_guests(&self) -> bool {
+        self.may_have_guests
+    }
+
+    /// Creates the cluster and starts all daemons. `settings` are options of `cluster init`.
     pub(super) async fn init_and_join(
         &mut self,
         hypervisor: HypervisorKind,
+        settings: &[&str],
         print: Printer<'_>,
     ) -> Result<(), DaemonError> {
         let (state, address) = self.state_dir_and_address(1);
@@ -114,8 +118,6 @@ impl DemoCluster {
             &address,
             "--enabled-hypervisors",
             hypervisors,
-            "--enabled-disk-templates",
-            "file,sharedfile,diskless,fake,fake-mirrored",
             "--file-storage-dir",
             &disks,
             "--shared-file-storage-dir",
@@ -124,28 +126,21 @@ impl DemoCluster {
             "--ipolicy-bounds-specs",
             "min:cpu-count=1,disk-count=0,disk-size=0,memory-size=4,nic-count=0,spindle-use=0/\
              max:cpu-count=8,disk-count=16,disk-size=1T,memory-size=32G,nic-count=8,spindle-use=12",
-            // All nodes share the memory of this machine.
-            "-B",
-            "memory=128",
-            "-H",
-            "kvm:user_shutdown=true",
             "--user-shutdown",
             "yes",
             "demo.cluster",
         ];
-        self.run(&init, print).await?;
+        print("$ gantry cluster init ... demo.cluster");
+        self.run_program(&[&init, settings].concat()).await?;
         self.start_daemon(1, print).await?;
         for node in 2..=self.nodes.len() {
             let (state, address) = self.state_dir_and_address(node);
             let name = format!("node{node}.demo");
-            let added =
-                self.run_quietly(&self.args_for_node(1, &["node", "add", "--json", &name])).await?;
-            let token = parse_token(&added)?;
-            print(&format!("$ gantry node add {name}"));
-            print("  (prints a one-time token)");
-            let join = ["join", "--state-dir", &state, "--address", &address, &token];
-            self.run_quietly(&join.map(str::to_owned)).await?;
-            print("$ gantry join --state-dir … TOKEN");
+            print(&format!("$ gantry node add {name}     # prints a one-time token"));
+            let token = parse_token(&self.query(&["node", "add", "--json", &name]).await?)?;
+            print("$ gantry join ... TOKEN");
+            self.run_program(&["join", "--state-dir", &state, "--address", &address, &token])
+                .await?;
             self.start_daemon(node, print).await?;
         }
         self.wait_for_nodes().await
@@ -156,51 +151,49 @@ impl DemoCluster {
         (demo_node.state_dir.display().to_string(), demo_node.address.clone())
     }
 
-    fn args_for_node(&self, node: usize, command: &[&str]) -> Vec<String> {
-        let mut args: Vec<String> = command.iter().map(|&arg| arg.to_owned()).collect();
-        args.push("--state-dir".into());
-        args.push(self.state_dir_and_address(1).0);
-        if node != 1 {
-            args.push("--endpoint".into());
-            args.push(self.state_dir_and_address(node).1);
-        }
-        args
+    /// Runs a command, and returns its output followed by its messages.
+    pub(super) async fn run(&self, command: &[&str]) -> Result<String, DaemonError> {
+        let output = self.send(command).await?;
+        Ok(output.text() + &String::from_utf8_lossy(&output.stderr))
     }
 
-    /// Runs a command against a node, and prints the command and its output.
-    pub(super) async fn run_on_node(
+    /// Runs a command, and returns only its output.
+    pub(super) async fn query(&self, command: &[&str]) -> Result<String, DaemonError> {
+        Ok(self.send(command).await?.text())
+    }
+
+    /// Repeats a command until its output is as expected.
+    pub(super) async fn poll(
         &self,
-        node: usize,
         command: &[&str],
-        print: Printer<'_>,
+        timeout: Duration,
+        is_expected: impl Fn(&str) -> bool,
     ) -> Result<(), DaemonError> {
-        let note = if node == 1 { String::new() } else { format!("   (sent to node{node})") };
-        print(&format!("$ gantry {}{note}", command.join(" ")));
-        let output = self.run_quietly(&self.args_for_node(node, command)).await?;
-        for line in output.lines() {
-            print(&format!("  {line}"));
+        let deadline = Instant::now() + timeout;
+        loop {
+            let output = self.query(command).await?;
+            if is_expected(&output) {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                let command = command.join(" ");
+                let text = format!("after {timeout:?}, `gantry {command}` still prints:\n{output}");
+                return Err(DaemonError::Input(text));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Ok(())
     }
 
-    async fn run(&self, args: &[&str], print: Printer<'_>) -> Result<(), DaemonError> {
-        print(&format!("$ gantry {}", args.join(" ")));
-        let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
-        let output = self.run_quietly(&args).await?;
-        for line in output.lines() {
-            print(&format!("  {line}"));
-        }
-        Ok(())
+    /// Sends a command to the first node that has not been killed. Any node accepts any request.
+    async fn send(&self, command: &[&str]) -> Result<Output, DaemonError> {
+        let index = self.nodes.iter().position(|node| node.daemon.is_some()).unwrap_or(0);
+        let (state, _) = self.state_dir_and_address(index + 1);
+        self.run_program(&[command, &["--state-dir", &state]].concat()).await
     }
 
-    async fn run_quietly(&self, args: &[String]) -> Result<String, DaemonError> {
-        let command =
-            Command::new(&self.program).args(args.iter().cloned()).timeout(COMMAND_TIMEOUT);
-        let output =
-            RealRunner.run(command).await.map_err(DaemonError::context("run a command"))?;
-        let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
-        text.push_str(&String::from_utf8_lossy(&output.stderr));
-        Ok(text)
+    async fn run_program(&self, args: &[&str]) -> Result<Output, DaemonError> {
+        let command = Command::new(&self.program).args(args).timeout(COMMAND_TIMEOUT);
+        RealRunner.run(command).await.map_err(DaemonError::context("run a command"))
     }
 
     pub(super) async fn start_daemon(
@@ -225,7 +218,7 @@ impl DemoCluster {
             .map_err(DaemonError::context("start a daemon"))?;
         let pid = daemon.pid;
         self.nodes[node - 1].daemon = Some(daemon);
-        print(&format!("$ gantry daemon --state-dir {state} &   (process {pid})"));
+        print(&format!("$ gantry daemon ... &            # node{node}, process {pid}"));
         let deadline = Instant::now() + START_TIMEOUT;
         while !endpoint.exists() {
             let alive = self.nodes[node - 1]
@@ -248,7 +241,7 @@ impl DemoCluster {
         print: Printer<'_>,
     ) -> Result<(), DaemonError> {
         let Some(daemon) = self.nodes[node - 1].daemon.take() else { return Ok(()) };
-        print(&format!("$ kill -9 {}", daemon.pid));
+        print(&format!("$ kill -9 {:<22} # the daemon of node{node}", daemon.pid));
         daemon.kill().map_err(DaemonError::context("kill the daemon"))?;
         daemon
             .wait_gone(STOP_TIMEOUT)
@@ -258,23 +251,13 @@ impl DemoCluster {
     }
 
     /// Waits until every node has reported.
-    async fn wait_for_nodes(&self) -> Result<(), DaemonError> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        loop {
-            let list = self
-                .run_quietly(
-                    &self.args_for_node(1, &["node", "list", "--no-headers", "-o", "mtotal"]),
-                )
-                .await?;
+    pub(super) async fn wait_for_nodes(&self) -> Result<(), DaemonError> {
+        let have_all_reported = |list: &str| {
             let values: Vec<&str> = list.split_whitespace().collect();
-            if values.len() == self.nodes.len() && !values.contains(&"?") {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                return Err(DaemonError::Input(format!("not all nodes have reported:\n{list}")));
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            values.len() == self.nodes.len() && !values.contains(&"?")
+        };
+        let memory = ["node", "list", "--no-headers", "-o", "mtotal"];
+        self.poll(&memory, START_TIMEOUT, have_all_reported).await
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -299,7 +282,7 @@ impl DemoCluster {
             .chain([&web.process])
             .map(|daemon| daemon.pid.to_string())
             .collect();
-        print(&format!("The cluster keeps running in {}.", self.directory.display()));
+        print_heading("The demo's cluster is yours", print);
         let program = self.program.display();
         print(&format!("Talk to it:   export GANTRY_STATE_DIR={state}; {program} node list"));
         print(&format!("In a browser: http://{}", web.address));
@@ -315,20 +298,8 @@ impl DemoCluster {
         Ok(())
     }
 
-    /// Removes the remaining instances, stops the daemons and deletes a temporary directory.
+    /// Stops the daemons and the remaining guests, and deletes a temporary directory.
     pub(super) async fn tear_down(mut self, print: Printer<'_>) -> Result<(), DaemonError> {
-        let listed = self
-            .run_quietly(
-                &self.args_for_node(1, &["instance", "list", "--no-headers", "-o", "name"]),
-            )
-            .await
-            .unwrap_or_default();
-        for name in listed.split_whitespace() {
-            let args = ["instance", "remove", "-f", "--shutdown-timeout", "0", name];
-            if let Err(error) = self.run_quietly(&self.args_for_node(1, &args)).await {
-                print(&format!("instance {name} could not be removed: {error}"));
-            }
-        }
         let daemons: Vec<ProcessIdentity> =
             self.nodes.iter_mut().filter_map(|node| node.daemon.take()).collect();
         for daemon in &daemons {
@@ -341,8 +312,32 @@ impl DemoCluster {
                 daemon.kill().map_err(DaemonError::context("kill a daemon"))?;
             }
         }
+        self.kill_strays().await.map_err(DaemonError::context("kill the remaining processes"))?;
         if let Some(temporary) = self.temporary.take() {
             temporary.close().map_err(DaemonError::context("remove the directory of the demo"))?;
+        }
+        Ok(())
+    }
+
+    /// Kills guests, which outlive their daemons, and what an interrupted step has left: a daemon
+    /// that was just starting, or the children of a dpkg-deb.
+    async fn kill_strays(&self) -> Result<(), ProcessError> {
+        let mut strays = Vec::new();
+        for node in self.node_numbers() {
+            let (state, _) = self.state_dir_and_address(node);
+            strays.extend(find_by_arguments(&["daemon", "--state-dir", &state])?);
+        }
+        // The options with which QEMU and dpkg-deb name a file of ours.
+        for option in ["-pidfile", "-x"] {
+            for file in find_argument_values(option)? {
+                if Path::new(&file).starts_with(&self.directory) {
+                    strays.extend(find_by_arguments(&[option, &file])?);
+                }
+            }
+        }
+        for process in strays {
+            process.kill()?;
+            process.wait_gone(STOP_TIMEOUT).await?;
         }
         Ok(())
     }

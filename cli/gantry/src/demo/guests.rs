@@ -1,183 +1,158 @@
-//! Demo steps that create and remove guests, and show that a guest survives its node's daemon.
+//! The demo's guests: which kind this machine can run, their installer, and their removal.
 
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use gantry_client::views::InstanceStatusView;
-use gantry_client::{Client, ClientConfig};
 use gantry_daemon::DaemonError;
-use gantry_model::messages::ReadConsole;
+use gantry_host::ImagePaths;
+use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use gantry_model::params::HypervisorKind;
-use gantry_model::query::InstanceStatus;
-use gantry_model::rpc::calls::instance_path;
-use gantry_model::units::Millis;
-use tokio::time::Instant;
+use gantry_wire::ErrorChain;
 
-use super::Printer;
 use super::cluster::DemoCluster;
+use super::{Printer, linux, print_heading};
 
-/// How long a guest may take to boot: usually half a second, more on a busy machine.
-const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Where QEMU is on Debian.
+const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 
-/// How long the status of an instance may take to change after its daemon stops or restarts.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the cluster gets to finish its jobs and remove its guests. With less, a busy machine
+/// would not manage; with more, Ctrl-C would seem to hang if the cluster is broken.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Timeout of one console read.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// What the installer prints before it looks for [`PAUSE_FILE`].
+pub(super) const INSTALLER_PAUSES: &str = "step 1 of 2: writing the disk";
 
-/// The line that the test guest prints after booting.
-const BOOT_MESSAGE: &str = "GANTRY-GUEST UP";
+/// The installer waits while this file exists in its directory.
+const PAUSE_FILE: &str = "pause";
 
-pub(super) struct Guests {
-    hypervisor: HypervisorKind,
+/// The best guest that this machine can run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GuestKind {
+    /// A Linux kernel with a shell.
+    Linux,
+    /// A boot sector that only counts.
+    BootSector,
+    /// A record of the fake hypervisor.
+    Fake,
 }
 
-impl Guests {
-    pub(super) fn new(hypervisor: HypervisorKind) -> Self {
-        Self { hypervisor }
-    }
-
-    fn uses_kvm(&self) -> bool {
-        self.hypervisor == HypervisorKind::Kvm
-    }
-
-    pub(super) async fn create(
-        &mut self,
-        cluster: &DemoCluster,
-        print: Printer<'_>,
-    ) -> Result<(), DaemonError> {
-        cluster.print_heading("Two instances, started", print);
-        let image = format!("os-image={}", cluster.write_guest_image()?.display());
-        for (name, node) in [("web1.demo", "node2.demo"), ("web2.demo", "node3.demo")] {
-            let mut command = vec!["instance", "add", "-n", node, "--no-nics"];
-            command.extend(["-B", "maxmem=32,minmem=32"]);
-            if self.uses_kvm() {
-                command.extend(["-t", "file", "-s", "2M", "-O", &image]);
-            } else {
-                command.extend(["-t", "fake", "-s", "2M", "-o", "noop"]);
-            }
-            command.push(name);
-            cluster.run_on_node(1, &command, print).await?;
+impl GuestKind {
+    pub(super) fn hypervisor(self) -> HypervisorKind {
+        match self {
+            Self::Linux | Self::BootSector => HypervisorKind::Kvm,
+            Self::Fake => HypervisorKind::Fake,
         }
-        if !self.uses_kvm() {
-            return Ok(());
+    }
+}
+
+/// Chooses the kind of guest, and says what is left out. The files of Linux go to `directory`.
+pub(super) async fn choose_kind(
+    directory: &Path,
+    offline: bool,
+    print: Printer<'_>,
+) -> Result<GuestKind, DaemonError> {
+    print_heading("What the guest will run", print);
+    if !Path::new(QEMU).exists() {
+        print(&format!("Left out: real guests, because {QEMU} is not installed."));
+        print("The cluster and its jobs are real, but the guests are simulated. They have no");
+        print("console, so you will not see one run a command or count while it moves.");
+        print("To see that, install QEMU. On Debian or Ubuntu: apt install qemu-system-x86");
+        return Ok(GuestKind::Fake);
+    }
+    match linux::find(directory, offline, print).await {
+        Ok(linux) => {
+            linux.write_boot_files(directory).await?;
+            print("Linux with a shell, made of these two files:");
+            print(&format!("  {}", linux.kernel.display()));
+            print(&format!("  {}", linux.busybox.display()));
+            Ok(GuestKind::Linux)
         }
-        for name in ["web1.demo", "web2.demo"] {
-            // Sent to node1, which does not run the guest: any node accepts any request.
-            let line = wait_for_console_line(cluster, name, BOOT_MESSAGE, 0).await?;
-            print(&format!("{name} says on its serial console: {}", line.text));
+        Err(unavailable) => {
+            print(&format!("Left out: Linux and its shell, because {unavailable}."));
+            print(unavailable.remedy());
+            print("The guest is a real virtual machine, but its boot sector only counts.");
+            Ok(GuestKind::BootSector)
+        }
+    }
+}
+
+/// The value of `-H` that boots the files which [`choose_kind`] has written.
+pub(super) fn boot_parameters(directory: &Path) -> String {
+    let kernel = directory.join(linux::KERNEL_FILE);
+    let initrd = directory.join(linux::INITRD_FILE);
+    format!("kvm:kernel_path={},initrd_path={}", kernel.display(), initrd.display())
+}
+
+/// Gives every node the OS `demo`, which installs the boot sector, and lets it boot Linux.
+pub(super) fn write_os_definition(cluster: &DemoCluster) -> Result<(), DaemonError> {
+    let create = format!(
+        "echo '{INSTALLER_PAUSES}'\n\
+         dd if=image of=\"$DISK_0_PATH\" conv=notrunc status=none\n\
+         while [ -e {PAUSE_FILE} ]; do sleep 0.1; done\n\
+         echo 'step 2 of 2: checking the disk'\n\
+         cmp -n {} image \"$DISK_0_PATH\"",
+        TINY_GUEST_IMAGE.len()
+    );
+    let scripts = [
+        ("create", create.as_str()),
+        ("rename", "true"),
+        ("export", r#"cat "$EXPORT_DEVICE""#),
+        ("import", r#"dd of="$IMPORT_DEVICE" conv=notrunc status=none"#),
+    ];
+    let write = |node: usize| -> std::io::Result<()> {
+        let allowed = format!("{}\n", cluster.directory().display());
+        std::fs::write(cluster.state_dir(node).join(ImagePaths::FILE), allowed)?;
+        let os = os_directory(cluster, node);
+        std::fs::create_dir_all(&os)?;
+        std::fs::write(os.join("ganeti_api_version"), "10\n")?;
+        std::fs::write(os.join("image"), TINY_GUEST_IMAGE)?;
+        for (name, text) in scripts {
+            std::fs::write(os.join(name), format!("#!/bin/sh -e\n{text}\n"))?;
+            std::fs::set_permissions(os.join(name), std::fs::Permissions::from_mode(0o755))?;
         }
         Ok(())
-    }
+    };
+    cluster.node_numbers().try_for_each(write).map_err(DaemonError::context("write the installer"))
+}
 
-    pub(super) async fn remove_one(
-        &mut self,
-        cluster: &DemoCluster,
-        print: Printer<'_>,
-    ) -> Result<(), DaemonError> {
-        cluster.print_heading("One instance is stopped and removed", print);
-        cluster.run_on_node(3, &["instance", "shutdown", "web2.demo"], print).await?;
-        cluster.run_on_node(3, &["instance", "remove", "-f", "web2.demo"], print).await?;
-        cluster.run_on_node(3, &["instance", "list"], print).await
-    }
+/// Makes installations wait halfway, so that the master dies at the same point in every run.
+pub(super) fn pause_installer(cluster: &DemoCluster) -> Result<(), DaemonError> {
+    let pause = |node| std::fs::write(os_directory(cluster, node).join(PAUSE_FILE), "");
+    cluster.node_numbers().try_for_each(pause).map_err(DaemonError::context("pause the installer"))
+}
 
-    pub(super) async fn survive_daemon_crash(
-        &mut self,
-        cluster: &mut DemoCluster,
-        print: Printer<'_>,
-    ) -> Result<(), DaemonError> {
-        cluster.print_heading("The daemon of node2 is killed; its guest does not notice", print);
-        let before = query_status(cluster, "web1.demo").await?;
-        cluster.kill_daemon(2, print).await?;
-        wait_for_status(cluster, "web1.demo", Some(InstanceStatus::NodeDown)).await?;
-        cluster.run_on_node(1, &["instance", "list"], print).await?;
-        cluster.start_daemon(2, print).await?;
-        wait_for_status(cluster, "web1.demo", before).await?;
-        cluster.run_on_node(1, &["instance", "list"], print).await?;
-        if self.uses_kvm() {
-            // Each daemon starts a new console buffer, so the first boot is no longer in it.
-            let line = wait_for_console_line(cluster, "web1.demo", "TICK ", 0).await?;
-            print(&format!("web1.demo says: {}", line.text));
-            let booted_again = line.seen.contains(BOOT_MESSAGE);
-            if booted_again {
-                return Err(DaemonError::Input("web1.demo was booted again".into()));
-            }
-            print("It was adopted, not booted again: no second boot on its console.");
+pub(super) fn resume_installer(cluster: &DemoCluster) -> Result<(), DaemonError> {
+    let files = cluster.node_numbers().map(|node| os_directory(cluster, node).join(PAUSE_FILE));
+    let removed = files.filter(|file| file.exists()).try_for_each(std::fs::remove_file);
+    removed.map_err(DaemonError::context("resume the installer"))
+}
+
+fn os_directory(cluster: &DemoCluster, node: usize) -> PathBuf {
+    cluster.state_dir(node).join("os/demo")
+}
+
+/// Removes all instances. If that fails, [`DemoCluster::tear_down`] still kills their processes.
+pub(super) async fn remove_all(cluster: &DemoCluster, print: Printer<'_>) {
+    if !cluster.may_have_guests() {
+        return;
+    }
+    let removal = async {
+        resume_installer(cluster)?;
+        // A job outlives an interrupted command, and may yet start a guest.
+        let statuses = ["job", "list", "--no-headers", "-o", "status"];
+        let has_ended = |status: &str| matches!(status, "success" | "error" | "canceled");
+        let is_idle = |list: &str| list.split_whitespace().all(has_ended);
+        cluster.poll(&statuses, REMOVAL_TIMEOUT, is_idle).await?;
+        let names = cluster.query(&["instance", "list", "--no-headers", "-o", "name"]).await?;
+        for name in names.split_whitespace() {
+            cluster.run(&["instance", "remove", "-f", "--shutdown-timeout", "0", name]).await?;
         }
-        Ok(())
+        Ok::<(), DaemonError>(())
+    };
+    match tokio::time::timeout(REMOVAL_TIMEOUT, removal).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => print(&format!("The guests are killed: {}", ErrorChain(&error))),
+        Err(_) => print("The guests are killed, because the cluster did not remove them in time."),
     }
-}
-
-/// A matching console line, and all the output that was read to find it.
-struct ConsoleMatch {
-    text: String,
-    seen: String,
-}
-
-async fn connect_client(cluster: &DemoCluster) -> Result<Client, DaemonError> {
-    let config = ClientConfig::discover(cluster.state_dir(1), None)
-        .await
-        .map_err(DaemonError::context("find the daemon of node1"))?;
-    Client::connect(config).await.map_err(DaemonError::context("connect to the daemon of node1"))
-}
-
-async fn query_status(
-    cluster: &DemoCluster,
-    name: &str,
-) -> Result<Option<InstanceStatus>, DaemonError> {
-    let instance = connect_client(cluster).await?.get::<InstanceStatusView>(name).await;
-    Ok(instance.map_err(DaemonError::context("ask for the instance"))?.status)
-}
-
-async fn wait_for_status(
-    cluster: &DemoCluster,
-    name: &str,
-    expected: Option<InstanceStatus>,
-) -> Result<(), DaemonError> {
-    let deadline = Instant::now() + STATUS_TIMEOUT;
-    loop {
-        let current = query_status(cluster, name).await?;
-        if current == expected {
-            return Ok(());
-        }
-        if Instant::now() > deadline {
-            let current = current.map_or("unknown", InstanceStatus::as_str);
-            let expected = expected.map_or("unknown", InstanceStatus::as_str);
-            let text = format!("{name} is {current} after {STATUS_TIMEOUT:?}, expected {expected}");
-            return Err(DaemonError::Input(text));
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
-
-/// Reads the console of a guest until a line contains `pattern`.
-async fn wait_for_console_line(
-    cluster: &DemoCluster,
-    name: &str,
-    pattern: &str,
-    mut offset: u64,
-) -> Result<ConsoleMatch, DaemonError> {
-    let client = connect_client(cluster).await?;
-    let uuid = client
-        .find_instance_uuid(name)
-        .await
-        .map_err(DaemonError::context("ask for the instance"))?;
-    let deadline = Instant::now() + BOOT_TIMEOUT;
-    let mut seen = String::new();
-    while Instant::now() < deadline {
-        let read = ReadConsole { offset, wait: Millis(1_000) };
-        let chunk = client
-            .ask(&instance_path(uuid), &read, READ_TIMEOUT)
-            .await
-            .map_err(DaemonError::context("read the console"))?
-            .map_err(|fault| DaemonError::Refused { attempted: "read the console", fault })?;
-        offset = chunk.offset + chunk.bytes.len() as u64;
-        seen.push_str(&String::from_utf8_lossy(&chunk.bytes));
-        // The last line may be incomplete.
-        let complete = seen.rfind('\n').map_or("", |end| &seen[..end]);
-        if let Some(line) = complete.lines().find(|line| line.contains(pattern)) {
-            return Ok(ConsoleMatch { text: line.trim().to_owned(), seen });
-        }
-    }
-    let text = format!("{name} did not print {pattern:?} within {BOOT_TIMEOUT:?}, only {seen:?}");
-    Err(DaemonError::Input(text))
 }

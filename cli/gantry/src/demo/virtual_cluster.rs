@@ -9,6 +9,14 @@ use gantry_model::params::HypervisorKind;
 use super::Printer;
 use super::cluster::DemoCluster;
 
+/// Options of `cluster init`.
+const SETTINGS: [[&str; 2]; 3] = [
+    ["--enabled-disk-templates", "file,sharedfile,diskless,fake,fake-mirrored"],
+    // All nodes share the memory of this machine.
+    ["-B", "memory=128"],
+    ["-H", "kvm:user_shutdown=true"],
+];
+
 /// The start of every script. It finds a daemon by its command line, as a pid file could be stale.
 const PRELUDE: &str = r#"daemon() { pgrep -xf -- "$gantry daemon --state-dir $1"; }"#;
 
@@ -56,7 +64,7 @@ pub(crate) async fn start_virtual_cluster(
     print(&format!("Starting {n_nodes} node(s) ..."));
     let setup = async {
         let prelude = build_prelude(&cluster)?;
-        cluster.init_and_join(HypervisorKind::Fake, &mut |_| {}).await?;
+        cluster.init_and_join(HypervisorKind::Fake, SETTINGS.as_flattened(), &mut |_| {}).await?;
         write_scripts(&cluster, n_nodes, &prelude)
             .map_err(DaemonError::context("write the scripts"))
     };
