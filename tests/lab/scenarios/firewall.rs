@@ -22,12 +22,12 @@ fn connect_command(address: &str, port: u16) -> String {
 
 /// Nothing listens in the guest, so a refusal shows that the packet has arrived.
 #[track_caller]
-fn assert_open(from: &Machine, address: &str, port: u16) {
+pub(crate) fn assert_open(from: &Machine, address: &str, port: u16) {
     from.wait_for(&format!("{} 2>&1 || true", connect_command(address, port)), "refused");
 }
 
 #[track_caller]
-fn assert_dropped(from: &Machine, address: &str, port: u16) {
+pub(crate) fn assert_dropped(from: &Machine, address: &str, port: u16) {
     from.assert_fails(&connect_command(address, port), "timed out");
 }
 

@@ -25,6 +25,7 @@ mod os;
 mod packets;
 mod parameters;
 mod power_loss;
+mod private;
 mod qa;
 mod readme;
 mod recordings;

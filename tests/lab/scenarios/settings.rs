@@ -34,7 +34,7 @@ fn type_until(lab: &Sandbox, instance: &str, input: &str, end: &str) {
 }
 
 /// The console replays earlier output, so each command has a unique prefix.
-fn ask(lab: &Sandbox, instance: &str, command: &str) -> Output {
+pub(crate) fn ask(lab: &Sandbox, instance: &str, command: &str) -> Output {
     let id = fastrand::u64(..);
     type_until(lab, instance, &format!("{id} {command}"), &format!(r"^{id}\."));
     lab.run(&format!(r"tr -d '\r' <console | sed -n 's/^{id}=//p'"))
