@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use gantry_model::config::machine::{Attachment, Board, PciAddress};
-use gantry_model::config::{Address, GuestSpec, Nic, ROUTED_GATEWAY, ROUTED_GATEWAY6, Subnet};
+use gantry_model::config::{
+    Address, GuestSpec, LinkKind, Nic, ROUTED_GATEWAY, ROUTED_GATEWAY6, Subnet,
+};
 use serde_json::{Value, json};
 
 /// The script variables of a network.
@@ -39,6 +41,8 @@ pub(super) fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
             subnets.push(static_subnet(&address));
         }
         match subnets.first_mut() {
+            // Some images, such as those with ifupdown, only learn name servers from DHCP.
+            Some(subnet) if can_use_dhcp(nic, subnet, dns) => *subnet = json!({ "type": "dhcp" }),
             Some(subnet) => add_resolver(subnet, network, dns),
             None => subnets.push(json!({ "type": dynamic_type(index, network) })),
         }
@@ -104,6 +108,13 @@ fn static_subnet(address: &StaticAddress) -> Value {
         }
     }
     subnet
+}
+
+/// Whether Gantry's own DHCP server would say the same as this static subnet. It always names a
+/// gateway, and knows nothing of `dns`.
+fn can_use_dhcp(nic: &Nic, subnet: &Value, dns: &[IpAddr]) -> bool {
+    let is_private = nic.nicparams.mode.is_some_and(|mode| mode.link_kind() == LinkKind::OwnBridge);
+    is_private && dns.is_empty() && subnet["type"] == "static" && subnet.get("gateway").is_some()
 }
 
 fn add_resolver(subnet: &mut Value, network: Option<&Variables>, dns: &[IpAddr]) {

@@ -450,6 +450,30 @@ fn read_seed_file(spec: &GuestSpec, name: &str) -> String {
     std::io::read_to_string(volume.root_dir().open_file(name).expect("there")).expect("text")
 }
 
+fn spec_with_host_key() -> GuestSpec {
+    let seed = (gantry_model::config::cloud_init::HOST_KEY_SEED.to_owned(), "secret".to_owned());
+    let host_key_seed = [seed].into_iter().collect();
+    GuestSpec { cloud_init: Some(Box::default()), host_key_seed, ..spec(1, KvmParams::default()) }
+}
+
+fn public_host_key(spec: &GuestSpec) -> String {
+    super::host_key::HostKey::derive(spec).expect("it has a seed").public_line()
+}
+
+#[test]
+fn cloud_init_gets_the_host_key_that_clients_expect() {
+    let spec = spec_with_host_key();
+    assert!(read_seed_file(&spec, "vendor-data").contains(&public_host_key(&spec)));
+}
+
+#[test]
+fn a_copy_of_a_guest_gets_another_host_key() {
+    let original = spec_with_host_key();
+    let mut copy = original.clone();
+    copy.machine.identity.cloud_init_id = Some(Uuid::max());
+    assert_ne!(public_host_key(&copy), public_host_key(&original));
+}
+
 #[test]
 fn only_the_first_gateway_is_used_and_only_the_first_nic_uses_dhcp() {
     let mut spec = GuestSpec { cloud_init: Some(Box::default()), ..spec(1, KvmParams::default()) };
@@ -511,6 +535,17 @@ fn the_seed_has_both_families_the_options_and_a_route_to_an_outside_gateway() {
     ]);
     assert_eq!(interface["subnets"], expected);
     assert_eq!(interface["mtu"], 1400);
+}
+
+#[test]
+fn a_nic_in_a_private_network_asks_for_its_ipv4_settings() {
+    let mut private = dual_stack_nic();
+    private.nicparams.mode = Some(gantry_model::config::NicMode::Private);
+    let variables =
+        [("SUBNET", "192.0.2.0/24"), ("GATEWAY", "192.0.2.1"), ("SUBNET6", "2001:db8::/64")];
+    let expected =
+        serde_json::json!([{ "type": "dhcp" }, { "type": "static6", "address": "2001:db8::7/64" }]);
+    assert_eq!(seeded_interface(private, &variables)["subnets"], expected);
 }
 
 #[test]
