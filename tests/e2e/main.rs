@@ -30,6 +30,7 @@ mod guest_start;
 mod guide;
 mod images;
 mod joining;
+mod launch;
 mod leader_death;
 mod live_disks;
 mod local_access;

@@ -37,6 +37,7 @@ use crate::top::{
 };
 use crate::usage_list::format_usage_list;
 use crate::workflow::WorkflowCommand;
+use crate::{launch, ssh};
 
 /// The subcommand that contains the placement tools.
 const PLACEMENT: &str = "placement";
@@ -47,6 +48,9 @@ const HELP_COLUMNS: usize = 100;
 /// All commands.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum GantryCommand {
+    Launch(launch::Args),
+    Ssh(ssh::Args),
+    Teardown(launch::teardown::Args),
     /// Manage the cluster itself
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -142,6 +146,9 @@ pub(crate) enum GantryCommand {
 impl GantryCommand {
     pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self {
+            Self::Launch(args) => launch::run(ctx, args).await,
+            Self::Ssh(args) => ssh::run(ctx, args).await,
+            Self::Teardown(args) => launch::teardown::run(ctx, args).await,
             Self::Cluster(command) => command.run(ctx).await,
             Self::Node(command) => command.run(ctx).await,
             Self::Group(command) => command.run(ctx).await,
@@ -194,12 +201,20 @@ impl GantryCommand {
     }
 
     /// Whether the command goes into the command log. Services and shell completion do not.
+    /// Of `ssh`, only the proxy does, because a guest's command line may contain secrets.
     pub(crate) fn is_logged(&self) -> bool {
-        !self.is_daemon() && !matches!(self, Self::Complete(_) | Self::Completion(_))
+        match self {
+            Self::Complete(_) | Self::Completion(_) => false,
+            Self::Ssh(args) => args.is_proxy(),
+            _ => !self.is_daemon(),
+        }
     }
 
     fn noun(&self) -> &'static str {
         match self {
+            Self::Launch(_) => "launch",
+            Self::Ssh(_) => "ssh",
+            Self::Teardown(_) => "teardown",
             Self::Cluster(_) => "cluster",
             Self::Node(_) => "node",
             Self::Group(_) => "group",

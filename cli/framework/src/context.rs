@@ -37,6 +37,9 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 /// The environment variable that sets the state directory.
 pub const STATE_DIR_VARIABLE: &str = "GANTRY_STATE_DIR";
 
+/// The file that makes a directory the state directory of a node.
+pub const NODE_FILE: &str = "node.json";
+
 /// Connects to a cluster. Tests substitute a fake cluster for the real daemon.
 pub trait Connect: Send + Sync {
     /// Connects to the daemon of `state_dir`, or to `endpoint` with the credentials in `state_dir`.
@@ -158,12 +161,27 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The state directory from `--state-dir`, else from the environment, else the default.
+    /// The state directory from `--state-dir`, else from the environment, else that of the user's
+    /// own cluster if `gantry launch` has created one, else the default.
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
+        let own = || self.user_state_dir().filter(|dir| dir.join(NODE_FILE).exists());
+        self.explicit_state_dir().or_else(own).unwrap_or_else(|| DEFAULT_STATE_DIR.into())
+    }
+
+    /// The state directory that the user has named, in an option or in the environment.
+    #[must_use]
+    pub fn explicit_state_dir(&self) -> Option<PathBuf> {
         let from_env = || self.io.var(STATE_DIR_VARIABLE).map(PathBuf::from);
-        let configured = self.globals.state_dir.clone().or_else(from_env);
-        configured.unwrap_or_else(|| DEFAULT_STATE_DIR.into())
+        self.globals.state_dir.clone().or_else(from_env)
+    }
+
+    /// Where a user without root has a cluster. `None` for root, who may have kept another user's
+    /// `HOME`, and must not run that user's daemon.
+    #[must_use]
+    pub fn user_state_dir(&self) -> Option<PathBuf> {
+        let base = self.io.xdg_dir("XDG_STATE_HOME", ".local/state")?;
+        (!self.machine.is_root()).then(|| base.join("gantry"))
     }
 
     /// Returns the cluster client, and connects on the first call.

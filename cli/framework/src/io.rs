@@ -82,6 +82,14 @@ impl Io {
         self.env.get(&OsString::from(name)).filter(|value| !value.is_empty())
     }
 
+    /// Returns a base directory of the XDG specification: the absolute path in `variable`, or else
+    /// `default` in the home directory.
+    #[must_use]
+    pub fn xdg_dir(&self, variable: &str, default: &str) -> Option<PathBuf> {
+        let absolute = |name| self.var(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        absolute(variable).or_else(|| Some(absolute("HOME")?.join(default)))
+    }
+
     /// Whether errors may be coloured (<https://no-color.org>).
     #[must_use]
     pub fn stderr_is_coloured(&self) -> bool {

@@ -10,6 +10,7 @@ mod gateway;
 mod machine;
 mod node_address;
 mod tools;
+mod workstation;
 
 use std::io::IsTerminal;
 use std::process::ExitCode;

@@ -5,6 +5,7 @@ pub(super) mod settings;
 
 use std::path::PathBuf;
 
+use clap::{Args as _, FromArgMatches as _};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::InitArgs;
@@ -122,17 +123,13 @@ fn without_final_slash(path: PathBuf) -> PathBuf {
     path.components().collect()
 }
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let state_dir = ctx.state_dir();
-    for note in args.settings.ignored_option_notes(&args.enabled_disk_templates) {
-        ctx.warn(note)?;
-    }
-    let init = InitArgs {
+fn build_init_args(args: Args, state_dir: PathBuf) -> Result<InitArgs, CommandError> {
+    Ok(InitArgs {
         settings: args.settings.build_settings(&args.enabled_disk_templates)?,
         master_ip: args.settings.master_ip,
         policy: args.policy.build_policy(&args.enabled_disk_templates)?,
         secondary_ip: args.settings.secondary_ip()?,
-        state_dir: state_dir.clone(),
+        state_dir,
         enabled_hypervisors: parse_hypervisors(&args.enabled_hypervisors)?,
         nicparams: parse_nic_parameters(args.nic_parameters.as_ref())?,
         hvparams: parse_hypervisor_defaults(&args.hypervisor_parameters)?,
@@ -145,7 +142,23 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         shared_file_storage_dir: without_final_slash(args.shared_file_storage_dir),
         mac_prefix: args.mac_prefix,
         candidate_pool_size: args.candidate_pool_size,
-    };
+    })
+}
+
+/// Returns what `gantry cluster init NAME` would do without any option.
+pub(crate) fn default_init_args(name: &str, state_dir: PathBuf) -> Result<InitArgs, CommandError> {
+    let matches =
+        Args::augment_args(clap::Command::new("init")).try_get_matches_from(["init", name]);
+    let args = matches.and_then(|matches| Args::from_arg_matches(&matches));
+    build_init_args(args.map_err(CommandError::failure)?, state_dir)
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let state_dir = ctx.state_dir();
+    for note in args.settings.ignored_option_notes(&args.enabled_disk_templates) {
+        ctx.warn(note)?;
+    }
+    let init = build_init_args(args, state_dir.clone())?;
     let cluster_name = init.cluster_name.clone();
     let machine = ctx.machine.clone();
     let created = machine.init_cluster(init).await?;

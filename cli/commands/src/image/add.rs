@@ -51,7 +51,7 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-fn default_name(source: &str) -> Result<ImageName, CommandError> {
+pub(crate) fn default_name(source: &str) -> Result<ImageName, CommandError> {
     let mut name = file_name(source);
     for ending in [".gz", ".xz", ".zst", ".img", ".raw", ".qcow2", ".vdi", ".vhdx", ".vmdk", ".iso"]
     {

@@ -19,7 +19,7 @@ pub(crate) struct CloudInitArgs {
 
 /// Reads and validates the file for parameter `name`. The client validates it too, so that a
 /// private key never ends up in a job.
-fn read_parameter(name: &str, path: &Path) -> Result<String, CommandError> {
+pub(crate) fn read_parameter(name: &str, path: &Path) -> Result<String, CommandError> {
     let invalid = |reason: String| CommandError::argument(format!("{}: {reason}", path.display()));
     let mut text = String::new();
     let file = std::fs::File::open(path).map(|file| file.take(CLOUD_INIT_BYTES_MAX as u64 + 1));

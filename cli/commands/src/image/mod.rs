@@ -8,10 +8,11 @@ mod list;
 mod published;
 mod remove;
 
-pub(crate) use cloud_init::CloudInitArgs;
+pub(crate) use add::default_name;
+pub(crate) use cloud_init::{CloudInitArgs, read_parameter};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-pub(crate) use published::PublishedArgs;
+pub(crate) use published::{PublishedArgs, default_user, published_names};
 
 /// Commands on images.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -234,7 +234,7 @@ impl NameCheckArgs {
 }
 
 /// The default disk size for `--image`. Common cloud images fit, with free space to spare.
-const IMAGE_DISK_SIZE: MiB = MiB(10 * 1024);
+pub(crate) const IMAGE_DISK_SIZE: MiB = MiB(10 * 1024);
 
 impl Args {
     /// Implements `--like`: fills in everything the options leave open from another instance.

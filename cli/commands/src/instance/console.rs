@@ -177,7 +177,7 @@ pub(crate) async fn connect(
     }
 }
 
-async fn find_instance(
+pub(crate) async fn find_instance(
     ctx: &mut Context<'_>,
     name: &InstanceName,
 ) -> Result<InstanceUuid, CommandError> {
@@ -199,7 +199,7 @@ fn command_line(ctx: &Context<'_>, name: &InstanceName) -> Vec<String> {
 }
 
 // Not shlex: the printed command uses only single quotes, as Ganeti's does.
-fn shell_quote(text: &str) -> String {
+pub(crate) fn shell_quote(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:,+@%=[]".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) && !text.contains(['[', ']']) {
         text.to_owned()

@@ -1,12 +1,12 @@
 //! The `gantry instance` commands, also available as `gnt-instance`.
 
 mod activate_disks;
-mod add;
+pub(crate) mod add;
 mod batch_create;
 mod cdrom;
 mod change_group;
 mod clone;
-mod console;
+pub(crate) mod console;
 mod console_io;
 mod deactivate_disks;
 mod details;

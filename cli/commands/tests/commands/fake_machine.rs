@@ -332,3 +332,43 @@ impl Machine for FakeMachine {
         self.record_call(format!("{args:#?}"), ())
     }
 }
+
+/// A machine of root's on which no program is started.
+impl gantry_framework::machine::workstation::Workstation for FakeMachine {
+    fn is_root(&self) -> bool {
+        true
+    }
+
+    fn check_for_launch(&self, _: &std::path::Path) -> Result<Vec<String>, MachineError> {
+        Ok(Vec::new())
+    }
+
+    fn start_daemon<'a>(
+        &'a self,
+        _: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<bool, MachineError>> {
+        Box::pin(async { Ok(true) })
+    }
+
+    fn remove_node<'a>(
+        &'a self,
+        _: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), MachineError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn generate_ssh_key<'a>(
+        &'a self,
+        _: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), MachineError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn try_ssh(&self, _: Vec<String>) -> BoxFuture<'_, Result<Option<String>, MachineError>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn exec_ssh(&self, _: Vec<String>) -> Result<(), MachineError> {
+        Ok(())
+    }
+}

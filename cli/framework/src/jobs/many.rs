@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::plan::show_plans;
 use super::prefetch::PrefetchedEnds;
-use super::progress::{JobEnd, follow, follow_unless_ended, is_success, job_error_message};
+use super::progress::{Detail, JobEnd, follow, follow_unless_ended, is_success, job_error_message};
 use super::status_line::BatchPosition;
 use crate::context::Context;
 use crate::error::text::fault_text;
@@ -248,7 +248,8 @@ impl JobBatch {
         position: BatchPosition,
         prefetched: Option<JobChange>,
     ) -> Result<(), CommandError> {
-        let end = follow_unless_ended(ctx, &self.client, job, position, false, prefetched).await?;
+        let end =
+            follow_unless_ended(ctx, &self.client, job, position, Detail::Log, prefetched).await?;
         let mut document = end.to_json();
         document["name"] = json!(name);
         self.documents.push(document);

@@ -14,5 +14,5 @@ pub use many::{
 };
 pub use one::{run_job, run_modify, run_one, run_op, run_query};
 pub use plan::change_line;
-pub use progress::{JobEnd, follow, is_success, job_error_message};
+pub use progress::{JobEnd, follow, follow_briefly, is_success, job_error_message};
 pub use status_line::BatchPosition;

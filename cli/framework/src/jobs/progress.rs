@@ -124,7 +124,28 @@ pub async fn follow(
     position: BatchPosition,
     quiet: bool,
 ) -> Result<JobEnd, CommandError> {
-    follow_unless_ended(ctx, client, job, position, quiet, None).await
+    let detail = if quiet { Detail::Nothing } else { Detail::Log };
+    follow_unless_ended(ctx, client, job, position, detail, None).await
+}
+
+/// Like [`follow`], for a command that reports its steps itself. Of the log, it prints warnings.
+///
+/// # Errors
+/// As for [`follow`].
+pub async fn follow_briefly(
+    ctx: &mut Context<'_>,
+    client: &Client,
+    job: JobId,
+) -> Result<JobEnd, CommandError> {
+    follow_unless_ended(ctx, client, job, BatchPosition::SINGLE, Detail::Warnings, None).await
+}
+
+/// How much of a running job is shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Nothing,
+    Warnings,
+    Log,
 }
 
 /// Like [`follow`], but sends no request if the job's outcome is already known as `end`.
@@ -133,9 +154,10 @@ pub(super) async fn follow_unless_ended(
     client: &Client,
     job: JobId,
     position: BatchPosition,
-    quiet: bool,
+    detail: Detail,
     mut end: Option<JobChange>,
 ) -> Result<JobEnd, CommandError> {
+    let quiet = detail == Detail::Nothing;
     ctx.awaited_job = Some(job);
     let mut watch = client.watch(job);
     let mut notices = Notices::default();
@@ -174,6 +196,12 @@ pub(super) async fn follow_unless_ended(
         if !quiet {
             for line in &change.log {
                 status_line.record(line);
+                if detail == Detail::Warnings {
+                    if line.kind == LogKind::Warning {
+                        ctx.warn(&format!("Warning: {}", line.text))?;
+                    }
+                    continue;
+                }
                 // A pipe or a file gets every line, because scripts may read them.
                 if status_line.has_bar() && ctx.io.stdout_is_terminal {
                     continue;

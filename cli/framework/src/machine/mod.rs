@@ -4,6 +4,7 @@
 //! or starts a demo is behind [`Machine`], so this crate does not depend on the daemon's crates.
 
 pub mod tools;
+pub mod workstation;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -281,7 +282,7 @@ pub enum Extraction {
 }
 
 /// Operations on the local machine.
-pub trait Machine: crate::machine::tools::Tools + Send + Sync {
+pub trait Machine: tools::Tools + workstation::Workstation + Send + Sync {
     /// Runs the node daemon until it is told to stop.
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>>;
 
