@@ -1,18 +1,17 @@
-//! Runs the commands of the README exactly as they are written there.
+//! Runs the commands of the README and of the LAN tutorial exactly as they are written there.
 
-use gantry_lab::{Container, Network, Shell, repository};
+use gantry_lab::{Container, Network, Output, Shell, repository};
 use tempfile::TempDir;
 
 /// The packages that an ordinary Debian server already has when the README starts.
-const SERVER_PACKAGES: &str = "systemd-sysv dbus ifupdown iproute2 procps openssh-client";
+const SERVER_PACKAGES: &str = "systemd-sysv dbus ifupdown iproute2 procps openssh-client sudo";
 
 const SITE: &str = "cloud.debian.org";
 
-/// Returns the indented code blocks of the README section that starts with `heading`.
-fn read_code_blocks<const N: usize>(heading: &str) -> [String; N] {
-    let readme = std::fs::read_to_string(repository().join("README.md")).expect("can be read");
-    let section =
-        readme.split("\n## ").find(|section| section.starts_with(heading)).expect(heading);
+/// Returns the indented code blocks of the section that starts with `heading`.
+fn read_code_blocks<const N: usize>(page: &str, heading: &str) -> [String; N] {
+    let text = std::fs::read_to_string(repository().join(page)).expect("can be read");
+    let section = text.split("\n## ").find(|section| section.starts_with(heading)).expect(heading);
     let blocks = section.split("\n\n").filter_map(|paragraph| paragraph.strip_prefix("    "));
     let blocks: Vec<String> = blocks.map(|block| block.replace("\n    ", "\n")).collect();
     blocks.try_into().expect("this scenario knows every block of the section")
@@ -48,20 +47,158 @@ fn boot_server(network: &Network, image: &str, site: &TempDir, number: u8) -> Co
     server.run("ifup eth0");
     let certificate = site.path().join("certificate").display().to_string();
     server.copy_in(&certificate, "/etc/ssl/certs/ca-certificates.crt");
-    server.write("/etc/hosts", &format!("127.0.0.1 localhost\n192.0.2.254 {SITE}"));
-    // A person would answer ssh's question about the host key.
-    server.write("/etc/ssh/ssh_config.d/lab.conf", "StrictHostKeyChecking accept-new");
+    // As Debian's installer writes them.
+    let own_names = format!("127.0.0.1 localhost\n127.0.1.1 node{number}.example node{number}");
+    server.write("/etc/hosts", &format!("{own_names}\n192.0.2.254 {SITE}"));
     let program = std::env::var("GANTRY_LAB_PROGRAM").expect("`cargo xtask lab` sets it");
     server.copy_in(&program, "/root/target/release/gantry");
     server
 }
 
+/// The blocks of the README's section about the first guest.
+struct FirstGuest {
+    install: String,
+    launch: String,
+    log_in: String,
+    teardown: String,
+}
+
+impl FirstGuest {
+    fn read() -> Self {
+        let [build, install, guest, teardown] = read_code_blocks("README.md", "Your first guest");
+        assert_eq!(build, "cargo build --release");
+        let (launch, log_in) = guest.split_once('\n').expect("two commands");
+        Self { install, launch: launch.to_owned(), log_in: log_in.to_owned(), teardown }
+    }
+
+    /// Boots a server and installs Gantry. The program is built and the packages are installed
+    /// beforehand.
+    fn set_up(&self, network: &Network, site: &TempDir, number: u8) -> Container {
+        let (_, packages) = self.install.split_once("apt install ").expect("it names packages");
+        let image = Shell::host().run(&format!("tests/lab/debian {SERVER_PACKAGES} {packages}"));
+        let server = boot_server(network, image.text(), site, number);
+        server.run(&self.install);
+        server
+    }
+
+    /// Types a command into the shell that the README's line opens.
+    fn type_in(&self, shell: &Shell, command: &str) -> Output {
+        shell.run(&format!("echo '{command}' | {} 2>&1", self.log_in))
+    }
+
+    /// Answers the question of `teardown` on a terminal.
+    fn tear_down(&self, shell: &Shell) -> Output {
+        shell.run(&format!("echo y | script -qec '{}' /dev/null", self.teardown))
+    }
+}
+
+#[test]
+#[ignore = "needs the lab, and systemd-container"]
+fn a_user_launches_a_guest_logs_in_and_removes_everything() {
+    let readme = FirstGuest::read();
+    let network = Network::create();
+    let site = serve_cloud_image(&network);
+    let server = readme.set_up(&network, &site, 1);
+    server.run("useradd --create-home --shell /bin/bash user");
+    let user = server.nest("user", "runuser --login user -c");
+    let list_files = "find /home /tmp /var /run -user user -type f,s | sort";
+    let files_before = server.run(list_files);
+
+    user.run(&readme.launch).assert_matches("^This machine has no cluster");
+    let session = readme.type_in(&user, "hostname; sudo whoami");
+    session.assert_matches("^web1\nroot$");
+    session.assert_lacks("Permanently added");
+    user.run(&format!("{} 'exit 7' || echo $?", readme.log_in)).assert_is("7");
+    user.run(
+        "cd $(mktemp -d); head -c 3M /dev/urandom >sent; gantry ssh --config >config
+         scp -F config sent web1:; scp -F config web1:sent got; cmp sent got; rm -r $PWD",
+    );
+    server.assert_fails("test -e /var/lib/gantry", "");
+
+    // As after a reboot.
+    server.run("pkill -9 --uid user");
+    server.wait_for("pgrep --count --uid user || true", "^0$");
+    user.run(&readme.launch).assert_lacks("Downloading");
+    readme.type_in(&user, "ls").assert_matches("^sent$");
+
+    readme.tear_down(&user).assert_matches("^Removed the cluster");
+    server.run(list_files).assert_is(files_before.text());
+    server.wait_for("pgrep --count --uid user || true", "^0$");
+}
+
+#[test]
+#[ignore = "needs the lab, and systemd-container"]
+fn root_launches_a_guest_and_removes_everything() {
+    let readme = FirstGuest::read();
+    let network = Network::create();
+    let site = serve_cloud_image(&network);
+    let server = readme.set_up(&network, &site, 1);
+    let describe = "ls /sys/class/net /var/lib /srv; ip route; nft list ruleset; ss -Hltu
+        cat /proc/sys/net/ipv?/conf/*/forwarding; systemctl is-enabled gantry || true";
+    let before = server.run(describe);
+
+    server.run(&readme.launch);
+    let banner = "timeout 20 bash -c \"echo >/dev/tcp/192.0.2.254/443\" && echo connected";
+    readme.type_in(&server, banner).assert_matches("^connected$");
+
+    readme.tear_down(&server).assert_matches("^Removed the cluster");
+    server.run(describe).assert_is(before.text());
+}
+
+/// Prints numbers until the file `stop` exists.
+const NUMBERS: &str = "n=0; until [ -e stop ]; do seq $n $((n + 499)); n=$((n + 500)); \
+                       sleep 0.2; done";
+
+#[test]
+#[ignore = "needs the lab, and systemd-container"]
+fn a_launched_cluster_grows_and_a_guest_moves_with_its_connections() {
+    let readme = FirstGuest::read();
+    let [add_node, join, grow] = read_code_blocks("README.md", "A second machine");
+    let (launch_second, move_first) = grow.split_once('\n').expect("two commands");
+    let network = Network::create();
+    let site = serve_cloud_image(&network);
+    let [node1, node2] = [1, 2].map(|number| readme.set_up(&network, &site, number));
+    node1.run(&readme.launch);
+    let added = node1.run(&add_node);
+    node2.run(&join.replace("TOKEN", added.join_token()));
+    node1.run(launch_second);
+
+    // Both streams come from web1: one through the open session, one to db1, found by its name.
+    let receive = "import shutil, socket; peer = socket.create_server(('', 7000)).accept()[0]; \
+                   shutil.copyfileobj(peer.makefile('rb', 0), open('got', 'wb', 0))";
+    node1.run(&format!("echo \"{receive}\" | gantry ssh db1 'cat >receive.py'"));
+    node1.run("gantry ssh db1 'setsid -f python3 receive.py >/dev/null 2>&1'");
+    node1.wait_for("gantry ssh db1 ss -ltn", ":7000 ");
+    node1.write("send", &format!("exec 3>/dev/tcp/db1/7000; ({NUMBERS}) | tee sent >(cat >&3)"));
+    let log_in = &readme.log_in;
+    node1.run(&format!("({log_in} bash <send >got; echo $? >status) >session.log 2>&1 &"));
+    let assert_both_grow = || {
+        let grows = "n=$(cat got | wc -l); until (($(cat got | wc -l) > n)); do sleep 0.2; done";
+        node1.run(&format!("timeout 120 bash -c '{grows}'"));
+        node1.run(&format!("timeout 120 gantry ssh db1 '{grows}'"));
+    };
+    assert_both_grow();
+
+    node1.run(move_first);
+    node1.run("gantry instance list --no-headers -o pnode web1").assert_is("node2.example");
+    assert_both_grow();
+    node1.run("gantry ssh web1 touch stop");
+    node1.wait_for("cat status", "^0$");
+    let sent = node1.run("gantry ssh web1 'sha256sum <sent'");
+    node1.run("sha256sum <got").assert_is(sent.text());
+    node1.wait_for("gantry ssh db1 'sha256sum <got'", sent.text());
+
+    // The second node has no key of the user's, so it gets as far as the guest's refusal.
+    node2.assert_fails("gantry ssh -o BatchMode=yes db1 true", "debian@db1: Permission denied");
+    node1.run("gantry cluster verify");
+}
+
 /// The program is built and the packages are installed beforehand; all other commands really run.
 #[test]
 #[ignore = "needs the lab, and systemd-container"]
-fn the_first_cluster_ends_in_an_ssh_login() {
+fn the_cluster_on_a_lan_ends_in_an_ssh_login() {
     let [build, install, nic_down, interfaces, bridge, init, add_node, join, add_guest, log_in] =
-        read_code_blocks("Your first cluster");
+        read_code_blocks("docs/lan.md", "From two empty machines");
     assert_eq!(build, "cargo build --release");
     let (_, packages) = install.split_once("apt install ").expect("it names the packages");
     let image = Shell::host().run(&format!("tests/lab/debian {SERVER_PACKAGES} {packages}"));
@@ -69,6 +206,8 @@ fn the_first_cluster_ends_in_an_ssh_login() {
     let site = serve_cloud_image(&network);
     let [node1, node2] = [1, 2].map(|number| {
         let server = boot_server(&network, image.text(), &site, number);
+        // A person would answer ssh's question about the host key.
+        server.write("/etc/ssh/ssh_config.d/lab.conf", "StrictHostKeyChecking accept-new");
         server.run(&install);
         server.run(&nic_down);
         let own_interfaces = interfaces.replace("192.0.2.1/", &format!("192.0.2.{number}/"));
@@ -95,7 +234,7 @@ fn the_first_cluster_ends_in_an_ssh_login() {
 #[test]
 #[ignore = "needs the lab"]
 fn the_two_commands_need_only_rust_and_a_c_compiler() {
-    let [demo, test] = read_code_blocks("Two commands");
+    let [demo, test] = read_code_blocks("README.md", "Two commands");
     let host = Shell::host();
     let image = host.run("tests/lab/debian gcc libc6-dev");
     let directory = TempDir::with_prefix_in("gantry-lab-", "/var/tmp").expect("a directory");
