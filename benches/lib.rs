@@ -35,6 +35,7 @@ mod locks_1000;
 mod lower_bounds;
 mod migration;
 mod placement;
+mod private_network;
 mod quinn_peer;
 mod remote_ask;
 mod replayed_qemu;
@@ -79,6 +80,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "disk_copy", run: disk_copy::run },
     Benchmark { name: "clone", run: clone::run },
     Benchmark { name: "firewall", run: firewall::run },
+    Benchmark { name: "private_network", run: private_network::run },
     Benchmark { name: "guests", run: guests::run },
     Benchmark { name: "migration", run: migration::run },
     Benchmark { name: "start_stop", run: start_stop::run },
