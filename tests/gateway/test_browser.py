@@ -8,7 +8,7 @@ import time
 from fixture import PASSWORD, PROGRAM, ROOT, ClusterTestCase, free_port
 
 
-class Browser(ClusterTestCase):
+class BrowserTestCase(ClusterTestCase):
     @classmethod
     def options(cls):
         port, cls.issuer = free_port(), f"http://127.0.0.1:{free_port()}"
@@ -22,6 +22,8 @@ class Browser(ClusterTestCase):
         args = ["node", "--test-reporter=spec", pathlib.Path(__file__).parent / "browser" / name]
         subprocess.run(args, env={**os.environ, **env}, check=True, timeout=1800)
 
+
+class Browser(BrowserTestCase):
     def test_oidc(self):
         for name, rights in [("ann@example.org", "write"), ("@staff", "read")]:
             self.gantry("gateway", "add-user", "--oidc", name, "--rights", rights, "--directory", self.api.directory)

@@ -50,6 +50,57 @@ class Networks(ClusterTestCase):
         self.api.run_job("POST /3/instances/restless/reboot")
         self.api.run_job(*change(34))
 
+    def test_a_private_network_needs_only_a_name(self):
+        self.api.run_job("POST /3/networks", {"name": "lab", "is_private": True})
+        network = self.api.get("/3/networks/lab")
+        self.assert_fields(network, is_private=True, domain="lab.internal", project=None, forwards=[])
+        self.assert_fields(*network["connections"], mode="private")
+        self.api.create("inside", interfaces=[{"network": "lab"}])
+        self.assert_fields(*self.api.items("/3/instances/inside/interfaces"), mode="private", antispoof="ip")
+
+    def test_the_settings_of_one_kind_of_network_are_refused_for_the_other(self):
+        self.api.add_network("plain", "10.7.0.0/24")
+        self.assert_refused("POST /3/networks", {"name": "odd", "is_private": True, "gateway": "10.8.0.1"}, 400, "/gateway")
+        self.assert_refused("POST /3/networks", {"name": "odd", "project": "shop"}, 400, "/project")
+        for mode in ["private", "user"]:
+            self.assert_refused("PUT /3/networks/plain/groups/default", {"mode": mode, "link": "br0"}, 400, "/mode")
+
+    def test_an_interface_with_user_networking_is_shown(self):
+        self.api.create("rootless")
+        self.gantry("instance", "modify", "--net", "add:mode=user", "rootless")
+        self.assert_fields(*self.api.items("/3/instances/rootless/interfaces"), mode="user", network=None)
+
+    def test_a_port_is_forwarded_until_it_is_removed(self):
+        self.api.run_job("POST /3/networks", {"name": "served", "is_private": True})
+        self.api.create("server", interfaces=[{"network": "served"}])
+        path = "/3/networks/served/forwards"
+        udp = {"protocol": "udp", "port": 8080, "instance": "server", "guest_port": 80, "keeps_source": True}
+        tcp = udp | {"protocol": "tcp", "guest_port": 8080, "keeps_source": False}
+        for body in [{"port": 8080, "instance": "server"}, udp]:
+            self.api.run_job(f"POST {path}", body)
+        self.assert_fields(self.api.get("/3/networks/served"), forwards=[tcp, udp])
+        self.assert_refused(f"POST {path}", udp, 409, "/port")
+        self.api.run_job(f"DELETE {path}/tcp/8080")
+        self.assert_fields(self.api.get("/3/networks/served"), forwards=[udp])
+        for port in ["tcp/8080", "sctp/8080", "udp/0"]:
+            self.assert_refused(f"DELETE {path}/{port}", None, 404)
+
+    def test_members_learn_only_of_the_forwards_of_their_own_network(self):
+        self.api.run_job("POST /3/networks", {"name": "common", "is_private": True})
+        self.api.add_project("shop", networks=["common"])
+        self.api.add_account("ann", shop="manager")
+        self.api.run_job("POST /3/networks", {"name": "owned", "is_private": True, "project": "shop"})
+        self.api.create("mine", project="shop", interfaces=[{"network": "common"}, {"network": "owned"}])
+        self.api.create("foreign", interfaces=[{"network": "common"}])
+        for network, port, instance in [("common", 81, "foreign"), ("common", 82, "mine"), ("owned", 83, "mine")]:
+            self.api.run_job(f"POST /3/networks/{network}/forwards", {"port": port, "instance": instance})
+        ports = {network["name"]: [forward["port"] for forward in network["forwards"]] for network in self.api.items("/3/networks", user="ann")}
+        self.assertEqual(ports, {"common": [], "owned": [83]})
+        foreign = self.api.get("/3/instances/foreign")["uuid"]
+        for user, is_shown in [("admin", True), ("ann", False)]:
+            plan = self.api.call("DELETE /3/instances/mine?plan=true", user=user)
+            self.assertEqual((plan.status, foreign in plan.text), (200, is_shown))
+
     def test_rules_are_replaced_in_their_order(self):
         self.api.run_job("POST /3/firewall", {"name": "edge", "rules": [SSH]})
         for rules in [[NO_EXIT, SSH], []]:

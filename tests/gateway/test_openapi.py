@@ -47,6 +47,7 @@ class OpenApi(ClusterTestCase):
             "group_name": "default", "network_name": "lan", "rule_set_name": "open", "image_name": "base", "receiver_name": "chat",
             "repository_name": "vault", "backup_id": api.column("/3/instances/web/backups", "id")[0], "job_id": job["id"],
             "workflow_id": workflow, "project_name": "shop", "user_name": "ann", "token_id": api.column("/3/tokens", "id")[0],
+            "protocol": "tcp", "port": "8080",
         }
 
     def generate(self, *args, **options):

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::Time;
+use crate::{LinkMode, Time};
 
 /// A disk. Its index, name or UUID identifies it in a path.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -56,6 +56,7 @@ pub struct Interface {
     pub ip: Option<String>,
     pub ip6: Option<String>,
     pub network: Option<String>,
+    pub mode: LinkMode,
     /// The bridge, switch or routing table on the node.
     pub link: Option<String>,
     pub vlan: Option<String>,

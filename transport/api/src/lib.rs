@@ -54,8 +54,8 @@ pub use self::jobs::{
     Canceled, Failure, Job, JobItem, JobStatus, LogLine, NewJob, Op, Step, StepStatus, Submitted,
 };
 pub use self::networks::{
-    Connection, Direction, LinkMode, Network, NetworkPatch, NewConnection, NewNetwork, Rule,
-    RuleAction, RuleSet, RuleSetPatch,
+    Connection, Direction, Forward, LinkMode, Network, NetworkPatch, NewConnection, NewForward,
+    NewNetwork, PortProtocol, Rule, RuleAction, RuleSet, RuleSetPatch,
 };
 pub use self::nodes::{
     Allocation, Evacuation, Forecast, Group, GroupPatch, NewGroup, Node, NodePatch, NodeRole,

@@ -1,5 +1,7 @@
 //! Networks and firewall rule sets.
 
+use std::num::NonZeroU16;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -21,6 +23,48 @@ pub struct Network {
     pub rule_sets: Vec<String>,
     /// Members do not see them.
     pub connections: Vec<Connection>,
+    /// Whether Gantry itself provides it on every node, with DHCP, DNS and NAT.
+    pub is_private: bool,
+    /// The DNS domain of the guests in a private network.
+    pub domain: Option<String>,
+    /// If set, only this project's instances can be in the network.
+    pub project: Option<String>,
+    /// Members see them only if their project owns the network.
+    pub forwards: Vec<Forward>,
+}
+
+/// A port of the nodes that leads to an instance in a private network.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Forward {
+    pub protocol: PortProtocol,
+    pub port: NonZeroU16,
+    pub instance: String,
+    pub guest_port: NonZeroU16,
+    /// Whether the guest sees the client's address. Only its own node then forwards the port.
+    pub keeps_source: bool,
+}
+
+/// Forwards a port of the nodes to an instance's first interface in a private network.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewForward {
+    /// The default is `tcp`.
+    pub protocol: Option<PortProtocol>,
+    pub port: NonZeroU16,
+    pub instance: String,
+    /// The default is `port`.
+    pub guest_port: Option<NonZeroU16>,
+    /// Shows the guest the client's address. Only its own node then forwards the port.
+    #[serde(default)]
+    pub keeps_source: bool,
+}
+
+/// The protocols whose ports can be forwarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PortProtocol {
+    Tcp,
+    Udp,
 }
 
 /// How the nodes of a group reach a network.
@@ -32,13 +76,16 @@ pub struct Connection {
     pub vlan: String,
 }
 
-/// How an interface is connected on its node.
+/// How an interface is connected on its node. `private` comes with a private network, and `user` is
+/// user-mode networking; a new connection can have neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkMode {
     Bridged,
     Routed,
     Openvswitch,
+    Private,
+    User,
 }
 
 /// Lets the instances of a group use a network.
@@ -52,11 +99,17 @@ pub struct NewConnection {
     pub vlan: String,
 }
 
-/// A network. Instances can use it once it is connected to their group.
+/// A network. Unless it is private, instances can use it once it is connected to their group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewNetwork {
     pub name: String,
+    /// Gantry then provides it on every node. It only takes the subnets, `mtu` and `project`, and
+    /// needs none of them.
+    #[serde(default)]
+    pub is_private: bool,
+    /// The project whose instances alone may use a private network.
+    pub project: Option<String>,
     /// Such as `192.0.2.0/24`.
     pub subnet: Option<String>,
     pub gateway: Option<String>,

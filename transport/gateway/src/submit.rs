@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gantry_client::Client;
 use gantry_model::accounts::UserName;
 use gantry_model::ids::JobId;
+use gantry_model::jobs::plan::ChangedObject;
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
 use gantry_model::names::ProjectName;
 use gantry_model::opcodes::{NewJob, OpCode, OpRequest, Precondition, fill_disk_template};
@@ -262,6 +263,12 @@ pub(crate) async fn submit_job(call: &Call, NewJob { ops }: NewJob) -> ApiResult
         if !call.caller.rights.has(Right::List) {
             for op in &mut plan.ops {
                 op.nodes.clear();
+            }
+        }
+        // An instance takes its forwarded ports with it, and the change lists those of all others.
+        if !call.caller.rights.has(Right::Read) {
+            for op in &mut plan.ops {
+                op.changes.retain(|change| !matches!(change.object, ChangedObject::Network(_)));
             }
         }
         return Ok(Json::new(call, &views::plan(plan)).into_http());

@@ -73,6 +73,8 @@ pub(super) struct Interfaces {
     ip6s: Vec<Option<String>>,
     #[serde(rename = "nic.networks.names")]
     networks: Vec<Option<String>>,
+    #[serde(rename = "nic.modes")]
+    modes: Vec<api::LinkMode>,
     #[serde(rename = "nic.links")]
     links: Vec<Option<String>>,
     #[serde(rename = "nic.vlans")]
@@ -97,6 +99,7 @@ impl Interfaces {
             ip: self.ips[index].clone(),
             ip6: self.ip6s[index].clone(),
             network: self.networks[index].clone(),
+            mode: self.modes[index],
             link: self.links[index].clone().filter(|link| !link.is_empty()),
             vlan: self.vlans[index].clone().filter(|vlan| !vlan.is_empty()),
             antispoof: self.antispoof[index].unwrap_or(api::AntiSpoof::Off),

@@ -29,6 +29,8 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("rule_sets", &["firewall"]),
     ("add_tags", &["tag"]),
     ("tags", &["tag"]),
+    // An error about the port also names the instance that has it.
+    ("port", &["port"]),
     ("timeout_s", &["timeout"]),
     ("project", &["set project"]),
 ];

@@ -15,7 +15,13 @@ const COLUMNS: Column<Interface>[] = [
   { title: "Network", cell: (nic) => nic.network },
   { title: "Addresses", phone: "untitled", cell: (nic) => commas([nic.ip, nic.ip6]) },
   { title: "MAC", cell: (nic) => nic.mac },
-  { title: "Link", cell: (nic) => commas([nic.link, nic.vlan && `VLAN ${nic.vlan}`]) },
+  {
+    title: "Link",
+    cell: (nic) =>
+      nic.mode === "user"
+        ? "user-mode networking"
+        : commas([nic.link, nic.vlan && `VLAN ${nic.vlan}`]),
+  },
   { title: "Anti-spoofing", cell: (nic) => ANTISPOOF[nic.antispoof] },
   { title: "Firewall", cell: (nic) => commas(nic.rule_sets) },
 ];

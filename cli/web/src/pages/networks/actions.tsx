@@ -1,6 +1,6 @@
 import { action } from "../../actions/action";
 import type { Network, NewConnection } from "../../api/types";
-import { useNames } from "../../forms/options";
+import { optional, useNames } from "../../forms/options";
 
 const RANGES = "Addresses, or ranges FIRST-LAST.";
 
@@ -23,6 +23,29 @@ export const createNetwork = action("create_network", {
   outcome: () => <p>Connect it to a node group, so that instances can use it.</p>,
 });
 
+export const createPrivateNetwork = action("create_network", {
+  verb: "Create a private network",
+  title: "Create a private network",
+  values: { is_private: true },
+  Form: ({ Field }) => (
+    <>
+      <Field.Text
+        name="name"
+        label="Name"
+        hint="It spans all nodes, with DHCP, DNS and NAT."
+        required
+        wide
+      />
+      <Field.Text name="subnet" label="IPv4 subnet" placeholder="Automatic" />
+      <Field.Select
+        name="project"
+        label="Only for project"
+        options={optional("None", useNames("list_projects"))}
+      />
+    </>
+  ),
+});
+
 export const changeNetwork = (network: Network) =>
   action("update_network", {
     verb: "Change",
@@ -32,10 +55,16 @@ export const changeNetwork = (network: Network) =>
     onlyChanges: true,
     Form: ({ Field }) => (
       <>
-        <Field.Text name="gateway" label="IPv4 gateway" cleared="none" />
-        <Field.Amount name="mtu" label="MTU" hint="0 leaves it to the guests." />
-        <Field.Text name="subnet6" label="IPv6 subnet" cleared="none" />
-        <Field.Text name="gateway6" label="IPv6 gateway" cleared="none" />
+        {network.is_private ? (
+          <Field.Amount name="mtu" label="MTU" wide />
+        ) : (
+          <>
+            <Field.Text name="gateway" label="IPv4 gateway" cleared="none" />
+            <Field.Amount name="mtu" label="MTU" hint="0 leaves it to the guests." />
+            <Field.Text name="subnet6" label="IPv6 subnet" cleared="none" />
+            <Field.Text name="gateway6" label="IPv6 gateway" cleared="none" />
+          </>
+        )}
         <Field.List name="name_servers" label="Name servers" />
         <Field.List name="search_domains" label="Search domains" />
         <Field.List name="add_reserved" label="Reserve addresses" hint={RANGES} />

@@ -89,6 +89,16 @@ pub(super) fn network_routes() -> Vec<Route> {
         )
         .summary("Disconnect a node group")
         .submits(networks::disconnect),
+        operation("add_forward", "POST /3/networks/{network_name}/forwards", WRITE)
+            .summary("Forward a port into a private network")
+            .submits(networks::add_forward),
+        operation(
+            "delete_forward",
+            "DELETE /3/networks/{network_name}/forwards/{protocol}/{port}",
+            WRITE,
+        )
+        .summary("Stop forwarding a port")
+        .submits(networks::delete_forward),
     ]
 }
 
