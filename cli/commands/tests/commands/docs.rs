@@ -13,8 +13,9 @@ fn extract_commands(page: &str) -> Vec<String> {
     let joined = page.replace("\\\n", " ");
     let code = joined.lines().filter_map(|line| line.strip_prefix("    "));
     let code = code.map(|line| {
-        let words: Vec<&str> = line.trim_start_matches("sudo ").split_whitespace().collect();
-        words.join(" ")
+        let words = line.trim_start_matches("sudo ").split_whitespace();
+        // A redirection is for the shell.
+        words.take_while(|word| !word.starts_with('>')).collect::<Vec<_>>().join(" ")
     });
     code.filter(|line| line.starts_with("gantry ") || line.starts_with("gnt-")).collect()
 }

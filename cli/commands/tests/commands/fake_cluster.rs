@@ -16,12 +16,12 @@ use gantry_model::jobs::plan::{
 use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeAccounts, ChangeJobPriority,
-    ChangeQueue, ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover,
+    ChangeQueue, ConsoleChunk, ExportState, Fields, FoundTag, JobChange, Login, MasterFailover,
     PauseWatcher, PlanJob, PriorityOutcome, PutFile, QueryAccounts, QueryActorTree,
     QueryCertificates, QueryCluster, QueryEvents, QueryFields, QueryFlight, QueryHealth,
-    QueryHistory, QueryJobEnds, QueryJobs, QueryLinks, QueryNotifications, QueryProjectUsage,
-    QueryTable, ReadConsole, RunShell, SearchTags, SubmitJobs, TestReceiver, TokenIssue,
-    TokenIssued, WaitJob, WaitReason, WriteConsole, local_path, workflows_path,
+    QueryHistory, QueryJobEnds, QueryJobs, QueryLinks, QueryLogin, QueryNotifications,
+    QueryProjectUsage, QueryTable, ReadConsole, RunShell, SearchTags, SubmitJobs, TestReceiver,
+    TokenIssue, TokenIssued, WaitJob, WaitReason, WriteConsole, local_path, workflows_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{JobStatus, NewJob, OpCode, OpRequest};
@@ -438,6 +438,10 @@ impl FakeCluster {
             }
             ReadConsole::WIRE_NAME if path == format!("/instance/{WEB1}") => {
                 return state.console.pop_front().map(|chunk| reply::<ReadConsole>(&Ok(chunk)));
+            }
+            QueryLogin::WIRE_NAME => {
+                let login = Login { user: None, host_key: None, installation: "first".to_owned() };
+                reply::<QueryLogin>(&Ok(login))
             }
             WriteConsole::WIRE_NAME => {
                 state.console_input.extend(decode::<WriteConsole>(body).expect("decodes").bytes);

@@ -21,8 +21,11 @@ pub(crate) const FAILING_COMMANDS: [&str; 2] =
 
 /// Commands that fail with the given message after they have validated their options. The tests
 /// have no second cluster, OVF package, export, shared storage, second node for replicas, jobs with
-/// logs, or input.
-const LATE_FAILING_COMMANDS: [(&str, &str); 8] = [
+/// logs, input, or home directory.
+const LATE_FAILING_COMMANDS: [(&str, &str); 11] = [
+    ("gantry launch", "neither HOME nor XDG_DATA_HOME is set"),
+    ("gantry ssh", "neither HOME nor XDG_DATA_HOME is set"),
+    ("gantry teardown", "neither HOME nor XDG_DATA_HOME is set"),
     ("gantry gateway add-user", "the password must have"),
     ("gnt-cluster merge", "no daemon answers at east.example"),
     ("gnt-debug test-jobqueue", "log lines arrive"),

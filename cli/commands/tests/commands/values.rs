@@ -170,6 +170,7 @@ fn key_templates(option: &str) -> Vec<String> {
             texts(&["os-image={}"])
         }
         "enabled-data-collectors" | "data-collector-interval" => texts(&["lv={}", "{}=1"]),
+        "option" => texts(&["ForwardAgent={}"]),
         "ext-params" => texts(&["provider={}"]),
         "default-iallocator-params" => texts(&["key={}"]),
         "ipolicy-bounds-specs" => texts(&["min:cpu-count={}/max:cpu-count=1"]),

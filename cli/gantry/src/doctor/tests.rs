@@ -108,9 +108,19 @@ async fn every_problem_of_a_bare_machine_comes_with_advice() {
     let script = ScriptedRunner::new().expect_run(QEMU, Err(missing)).expect_output(CLOCK, "no\n");
     let findings = collect_findings(&fake_host(root.path(), script)).await;
     assert_eq!(finding_for(&findings, "qemu").verdict, Verdict::Failed);
-    for check in
-        ["kvm", "tun", "vhost_net", "bridges", "firewall", "cgroup", "clock", "node", "daemon"]
-    {
+    // Guests need no bridge of the operator's, because they can use private networks.
+    assert_eq!(finding_for(&findings, "bridges").verdict, Verdict::Ok);
+    for check in [
+        "kvm",
+        "tun",
+        "vhost_net",
+        "private networks",
+        "firewall",
+        "cgroup",
+        "clock",
+        "node",
+        "daemon",
+    ] {
         assert_eq!(finding_for(&findings, check).verdict, Verdict::Warning, "{check}");
     }
     for finding in findings.iter().filter(|finding| finding.verdict != Verdict::Ok) {
