@@ -27,6 +27,7 @@ mod harness;
 mod idle_actor;
 mod jobs;
 mod large;
+mod launch;
 mod lists;
 mod local_ask;
 mod local_fixture;
@@ -82,6 +83,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "firewall", run: firewall::run },
     Benchmark { name: "private_network", run: private_network::run },
     Benchmark { name: "guests", run: guests::run },
+    Benchmark { name: "launch", run: launch::run },
     Benchmark { name: "migration", run: migration::run },
     Benchmark { name: "start_stop", run: start_stop::run },
     Benchmark { name: "backups", run: backups::run },
