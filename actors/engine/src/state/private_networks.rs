@@ -104,12 +104,14 @@ impl ClusterState {
         for delta in deltas {
             match delta {
                 ConfigDelta::NetworkSet { network, .. } if network.private.is_some() => {
+                    self.check_no_overlap(network)?;
                     self.check_uniqueness(network)?;
                     if !before.networks.contains_key(&network.uuid) {
                         self.allow_for_owner(network)?;
                     }
                     self.extend_private_networks(at)?;
                 }
+                ConfigDelta::NetworkSet { network, .. } => self.check_no_overlap(network)?,
                 ConfigDelta::NodeAdd(_)
                 | ConfigDelta::NodeRemove { .. }
                 | ConfigDelta::GroupAdd(_)
@@ -128,6 +130,20 @@ impl ClusterState {
         Ok(())
     }
 
+    /// Every node routes a private subnet to its bridge, so no other network may have a part of it.
+    fn check_no_overlap(&self, network: &Network) -> Result<(), Fault> {
+        let others = self.networks.values().filter(|other| other.uuid != network.uuid);
+        for other in others.filter(|other| other.private.is_some() || network.private.is_some()) {
+            let pairs = [network.subnet.zip(other.subnet), network.subnet6.zip(other.subnet6)];
+            let mut pairs = pairs.into_iter().flatten();
+            if let Some((own, _)) = pairs.find(|(own, other)| own.overlaps(*other)) {
+                let text = format!("subnet {own} overlaps network {}", other.name);
+                return refuse(FaultCode::ResourceNotUnique, text);
+            }
+        }
+        Ok(())
+    }
+
     /// All private networks share each node's routing table, interface names and ports.
     fn check_uniqueness(&self, network: &Network) -> Result<(), Fault> {
         let Some(private) = &network.private else { return Ok(()) };
@@ -138,15 +154,8 @@ impl ClusterState {
         }
         let others = self.private_networks().filter(|(other, _)| other.uuid != network.uuid);
         for (other, other_private) in others {
-            let mut subnets = network
-                .subnet
-                .zip(other.subnet)
-                .into_iter()
-                .chain(network.subnet6.zip(other.subnet6));
             let mut ports = private.forwards.iter().map(|forward| forward.port);
-            let text = if let Some((own, _)) = subnets.find(|(own, other)| own.overlaps(*other)) {
-                format!("subnet {own} overlaps network {}", other.name)
-            } else if let Some(port) = ports
+            let text = if let Some(port) = ports
                 .find(|port| other_private.forwards.iter().any(|forward| forward.port == *port))
             {
                 format!("port {port} is already forwarded into network {}", other.name)

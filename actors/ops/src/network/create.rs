@@ -102,7 +102,7 @@ fn random_subnet6(random: u64) -> Option<Subnet> {
     Subnet::containing(Ipv6Addr::from_bits(prefix).into(), 64)
 }
 
-fn choose_mtu(requested: Option<u32>, surveys: &Surveys<'_>) -> Result<u32, Fault> {
+pub(super) fn choose_mtu(requested: Option<u32>, surveys: &Surveys<'_>) -> Result<u32, Fault> {
     let limits =
         surveys.answers.iter().filter_map(|(node, survey)| Some((survey.tunnel_mtu?, node)));
     match (requested, limits.min_by_key(|(limit, _)| *limit)) {

@@ -4,10 +4,12 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Network;
 use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::NetworkSetParams;
-use gantry_model::rpc::facts::Facts;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 
+use super::survey;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, wrong_input, wrong_state};
 
 impl LogicalUnit for NetworkSetParams {
@@ -26,13 +28,21 @@ impl LogicalUnit for NetworkSetParams {
         super::lock(state, &self.network_name)
     }
 
-    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let is_private = state.find_network(&self.network_name)?.private.is_some();
+        Ok(if is_private && self.mtu.is_some() { survey::queries(state) } else { Vec::new() })
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Network, Fault> {
         let old = state.find_network(&self.network_name)?;
         if self.gateway.is_some() || self.network6.is_some() || self.gateway6.is_some() {
             super::refuse_private(old, "its subnets and gateways cannot change")?;
         }
         if self.mtu == Some(0) {
             super::refuse_private(old, "it needs an MTU")?;
+        }
+        if old.private.is_some() && self.mtu.is_some() {
+            super::create::choose_mtu(self.mtu, &survey::read(state, facts)?)?;
         }
         let mut new = Network {
             gateway: self.gateway.map_or(old.gateway, |value| value.0),

@@ -140,6 +140,29 @@ fn the_mtu_fits_the_narrowest_tunnel_and_is_larger_than_usual_only_on_request() 
 }
 
 #[test]
+fn the_mtu_cannot_be_raised_beyond_the_tunnels() {
+    let mut fixture = with_lab();
+    survey_of(&mut fixture, 3).tunnel_mtu = Some(1450);
+    let raise = op("NETWORK_SET_PARAMS", json!({ "network_name": "lab", "mtu": 1500 }));
+    assert_refused(&fixture, raise, "node3 carry at most 1450");
+}
+
+#[test]
+fn no_other_network_can_overlap_a_private_one() {
+    let add = op("NETWORK_ADD", json!({ "network_name": "lan", "network": "10.9.0.0/16" }));
+    let create = create_network("lab", json!({ "subnet": "10.9.0.0/24" }));
+    assert!(lose_race(with_kvm(), &add, create).contains("overlaps network lab"));
+}
+
+#[test]
+fn chosen_addresses_are_protected_from_spoofing_too() {
+    let mut fixture = with_lab();
+    let nics = json!([{ "network": "lab", "ip": "10.9.0.77", "ip6": "none" }]);
+    run(&mut fixture, with_nics(diskless(), nics));
+    assert_eq!(fixture.instance().nics[0].firewall.antispoof, Some(AntiSpoof::Ip));
+}
+
+#[test]
 fn a_new_group_is_connected_and_can_be_removed_again() {
     let mut fixture = with_lab();
     let n_groups =
