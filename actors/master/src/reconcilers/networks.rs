@@ -127,10 +127,19 @@ struct NodeSync {
     /// Why the last message has failed, if it has.
     failure: Option<String>,
     finished_at: Option<Instant>,
-    is_in_flight: bool,
+    /// The revision of the message that is in flight.
+    in_flight: Option<Revision>,
+    /// The revision of the last message that has ended.
+    attempted: Revision,
 }
 
 impl NodeSync {
+    /// The last revision for which nobody needs to wait for this node. A failure says nothing about
+    /// later revisions, because the node may be back by then.
+    fn settled_revision(&self, is_outdated: bool, current: Revision) -> Option<Revision> {
+        if is_outdated { self.failure.as_ref().map(|_| self.attempted) } else { Some(current) }
+    }
+
     fn has_waited(&self, time: Duration) -> bool {
         self.finished_at.is_none_or(|finished_at| finished_at.elapsed() >= time)
     }
@@ -179,7 +188,7 @@ impl NetworksReconciler {
         self.nodes.retain(|node, _| state.nodes.contains_key(node));
         let desired = self.desired(state);
         let mut failures = BTreeMap::new();
-        let mut is_done = true;
+        let mut settled = Some(state.revision);
         for node in state.nodes.values().filter(|node| is_needed && !node.offline) {
             let sync = self.nodes.entry(node.uuid).or_default();
             let update = desired.update_for(node.runs_guests(), sync.status.as_ref());
@@ -187,20 +196,20 @@ impl NetworksReconciler {
             let reported = sync.status.as_ref().and_then(|status| status.failures.first());
             let failure = sync.failure.as_ref().or(reported);
             failures.extend(failure.map(|reason| (node.uuid, reason.clone())));
-            is_done &= !is_outdated || sync.failure.is_some();
+            settled = settled.min(sync.settled_revision(is_outdated, state.revision));
 
             let is_due = if sync.failure.is_some() {
                 sync.has_waited(RETRY_DELAY)
             } else {
                 is_outdated || (!desired.networks.is_empty() && sync.has_waited(REFRESH_INTERVAL))
             };
-            if is_due && !sync.is_in_flight {
-                sync.is_in_flight = true;
+            if is_due && sync.in_flight.is_none() {
+                sync.in_flight = Some(state.revision);
                 self.in_flight.push(send(&self.context, node.uuid, state.revision, &update));
             }
         }
-        if is_done {
-            *self.context.networks.0.lock() = Progress { reconciled: state.revision, failures };
+        if let Some(reconciled) = settled {
+            *self.context.networks.0.lock() = Progress { reconciled, failures };
         }
         self.in_flight.is_empty()
     }
@@ -224,7 +233,7 @@ impl NetworksReconciler {
 
     fn record(&mut self, (node, reply): Reply) {
         let Some(sync) = self.nodes.get_mut(&node) else { return };
-        sync.is_in_flight = false;
+        sync.attempted = sync.in_flight.take().unwrap_or(sync.attempted);
         sync.finished_at = Some(Instant::now());
         match reply {
             Ok(mut status) => {
@@ -314,6 +323,13 @@ mod tests {
     #[test]
     fn a_node_that_has_not_answered_gets_only_the_list() {
         assert_eq!(desired(&[1, 2]).update_for(true, None), only_list(&[1, 2]));
+    }
+
+    #[test]
+    fn a_failure_does_not_settle_later_changes() {
+        let failure = Some("it does not respond".to_owned());
+        let sync = NodeSync { failure, attempted: Revision(4), ..NodeSync::default() };
+        assert_eq!(sync.settled_revision(true, Revision(5)), Some(Revision(4)));
     }
 
     #[test]
