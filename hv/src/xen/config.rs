@@ -196,7 +196,7 @@ fn format_vif_spec(inputs: &ConfigInputs<'_>, nic: &Nic) -> String {
         nic.nicparams.vlan.as_deref().unwrap_or_default(),
     ) {
         (Some(LinkKind::Bridge | LinkKind::OwnBridge), _) => {
-            vif.push_str(&format!(",bridge={link}"))
+            vif.push_str(&format!(",bridge={link}"));
         }
         // Xen's script wants a dot before the untagged VLAN, which is optional in Ganeti.
         (Some(LinkKind::Switch), vlan) => {

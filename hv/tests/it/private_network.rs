@@ -262,17 +262,23 @@ async fn only_nodes_can_send_tunnel_packets() {
     ]
     .concat();
     let receiver = namespace("db").enter(|| UdpSocket::bind("0.0.0.0:7")).expect("a port");
-    let is_injected = |from: &str, address: &str| {
-        let sender = namespace(from).enter(|| UdpSocket::bind("0.0.0.0:0")).expect("a port");
+    let is_injected = |from: &str, port: u16, address: &str| {
+        let sender = namespace(from).enter(|| UdpSocket::bind(("0.0.0.0", port))).expect("a port");
         arrives(&sender, (ip(address), 4789).into(), &packet, &receiver)
     };
-    let paths = [("lan", "198.51.100.2"), ("other", "198.51.100.22"), ("other", "10.2.0.253")];
-    for (from, address) in paths {
-        assert!(!is_injected(from, address), "from {from} to {address}");
+    let paths = [
+        ("lan", 700, "198.51.100.2"),
+        ("other", 700, "198.51.100.22"),
+        ("other", 700, "10.2.0.253"),
+        // A user of a node.
+        ("a", 1024, "198.51.100.2"),
+    ];
+    for (from, port, address) in paths {
+        assert!(!is_injected(from, port, address), "from {from} to {address}");
     }
     remove_filters().await;
-    for (from, address) in paths {
-        while !is_injected(from, address) {}
+    for (from, port, address) in paths {
+        while !is_injected(from, port, address) {}
     }
 }
 
@@ -295,6 +301,27 @@ async fn a_forwarded_port_leads_to_the_guest_from_everywhere() {
             }
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "needs root, nftables and dnsmasq"]
+async fn a_flow_ends_when_its_forward_is_removed() {
+    if !run_in_namespace().await {
+        return;
+    }
+    let mut cluster = Cluster::start().await;
+    cluster.forward_to_web(8080, false);
+    cluster.networks[0].forwards[0].port = "8080/udp".parse().expect("a port");
+    cluster.ensure();
+    let server = namespace("web").enter(|| UdpSocket::bind("0.0.0.0:80")).expect("a port");
+    let client = namespace("lan").enter(|| UdpSocket::bind("0.0.0.0:0")).expect("a port");
+    let is_delivered = || arrives(&client, (ip("198.51.100.1"), 8080).into(), b"data", &server);
+    while !is_delivered() {}
+
+    cluster.networks[0].forwards.clear();
+    cluster.ensure();
+    while server.recv(&mut [0; 64]).is_ok() {}
+    assert!(!is_delivered());
 }
 
 #[tokio::test]

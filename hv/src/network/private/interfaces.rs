@@ -20,6 +20,9 @@ use crate::error::HvError;
 /// The forwarding entry for broadcasts and unknown addresses. It has one destination for each node.
 const FLOOD_MAC: &str = "00:00:00:00:00:00";
 
+/// The range of a tunnel's source ports. They are privileged, and `inet.nft` accepts no others.
+const SOURCE_PORTS: &str = "512 1023";
+
 /// An interface, as `ip -details address` shows it.
 #[derive(Deserialize)]
 pub(super) struct Interface {
@@ -215,7 +218,8 @@ async fn ensure_tunnel(
     if !is_current {
         commands.extend(found.map(|_| format!("link delete {name}")));
         commands.push(format!(
-            "link add {name} address {} type vxlan id {} local {local} dstport {VXLAN_PORT}",
+            "link add {name} address {} type vxlan id {} local {local} dstport {VXLAN_PORT} \
+             srcport {SOURCE_PORTS}",
             own.mac, spec.vni.0
         ));
     }

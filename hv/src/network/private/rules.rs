@@ -136,6 +136,8 @@ fn inet_table(topology: &Topology, guard: &Guard) -> Table {
     }
     table.add_chain("forwards", &forwards.destination_rules);
     table.add_chain("forwarded", &forwards.source_rules);
+    forwards.filter_rules.push("drop".to_owned());
+    table.add_chain("current_forwards", &forwards.filter_rules);
     table.add_chain("between_uplinks", &guard.rules());
     table
 }
@@ -145,6 +147,8 @@ fn inet_table(topology: &Topology, guard: &Guard) -> Table {
 struct Forwards {
     destination_rules: Vec<String>,
     source_rules: Vec<String>,
+    /// Accept the translated packets.
+    filter_rules: Vec<String>,
 }
 
 impl Forwards {
@@ -168,6 +172,11 @@ impl Forwards {
                 self.destination_rules.push(format!(
                     "{inputs} meta nfproto {version} {transport} dport {port} dnat {family} to \
                      {target}"
+                ));
+                self.filter_rules.push(format!(
+                    "{family} daddr {address} {transport} dport {} ct original proto-dst {port} \
+                     accept",
+                    forward.guest_port
                 ));
                 // The guest would answer a client in its own network directly, past the NAT.
                 let clients =
