@@ -2,7 +2,7 @@
 //!
 //! A missing capability is refused with [`HvError::Unsupported`] and never emulated.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::machine::{DiskDevice, NicDevice};
@@ -247,16 +247,16 @@ pub trait GuestPorts: Send + Sync {
     /// [`HvError::NotRunning`].
     fn running_spec(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<GuestSpec, HvError>>;
 
-    /// If the guest has user-mode networking, returns a loopback address that leads to one of its
-    /// TCP ports until it stops.
+    /// If the guest has user-mode networking, connects to one of its TCP ports. The connection
+    /// is closed at once if the guest refuses it.
     ///
     /// # Errors
     /// [`HvError::NotRunning`], or the hypervisor's failure.
-    fn forward(
+    fn connect(
         &self,
         instance: InstanceUuid,
         port: u16,
-    ) -> BoxFuture<'_, Result<Option<SocketAddr>, HvError>>;
+    ) -> BoxFuture<'_, Result<Option<tokio::net::TcpStream>, HvError>>;
 }
 
 /// A device that is added to a running guest.

@@ -1,10 +1,11 @@
-//! Forwards ports of the loopback interface to guests with user-mode networking.
+//! Connects to guests with user-mode networking, through a port of the loopback interface.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
+use tokio::net::TcpStream;
 
 use super::watch::AttachedGuest;
 use crate::contract::capabilities::GuestPorts;
@@ -21,20 +22,21 @@ impl GuestPorts for KvmHypervisor {
         )
     }
 
-    fn forward(
+    fn connect(
         &self,
         instance: InstanceUuid,
         port: u16,
-    ) -> BoxFuture<'_, Result<Option<SocketAddr>, HvError>> {
+    ) -> BoxFuture<'_, Result<Option<TcpStream>, HvError>> {
         Box::pin(
             self.with_guest(instance, async move |guest: &AttachedGuest| {
-                forward(guest, port).await
+                connect(guest, port).await
             }),
         )
     }
 }
 
-async fn forward(guest: &AttachedGuest, port: u16) -> Result<Option<SocketAddr>, HvError> {
+/// The port is only open for this connection, because every user of the node could use it.
+async fn connect(guest: &AttachedGuest, port: u16) -> Result<Option<TcpStream>, HvError> {
     let list = || guest.execute(HumanMonitorCommand { command_line: "info usernet" });
     let mut listing = list().await?;
     // Each NIC with user-mode networking has a heading such as `Hub -1 (net-nic-1a2b):`.
@@ -42,18 +44,24 @@ async fn forward(guest: &AttachedGuest, port: u16) -> Result<Option<SocketAddr>,
     else {
         return Ok(None);
     };
+    let netdev = netdev.to_owned();
     let mut answer = String::new();
     if find_forward(&listing, port).is_none() {
         let command_line = &format!("hostfwd_add {netdev} tcp:127.0.0.1:0-:{port}");
         answer = guest.execute(HumanMonitorCommand { command_line }).await?;
         listing = list().await?;
     }
-    match find_forward(&listing, port) {
-        Some(local) => Ok(Some((Ipv4Addr::LOCALHOST, local).into())),
-        None => Err(HvError::Unexpected {
-            reason: format!("QEMU does not forward port {port}: {}", answer.trim()),
-        }),
-    }
+    let unexpected = |reason| HvError::Unexpected { reason };
+    let local = find_forward(&listing, port).ok_or_else(|| {
+        unexpected(format!("QEMU does not forward port {port}: {}", answer.trim()))
+    })?;
+    let connected = TcpStream::connect((Ipv4Addr::LOCALHOST, local)).await;
+    // When QEMU has answered, its main loop has also accepted the connection.
+    list().await?;
+    // QEMU compares the port that the socket has got, not the one that was asked for.
+    let command_line = &format!("hostfwd_remove {netdev} tcp:127.0.0.1:{local}");
+    guest.execute(HumanMonitorCommand { command_line }).await?;
+    connected.map(Some).map_err(|error| unexpected(format!("QEMU's port {local} failed: {error}")))
 }
 
 /// Finds the local port that leads to `guest_port`, in the answer to `info usernet`.

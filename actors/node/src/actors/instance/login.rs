@@ -23,24 +23,24 @@ const ADDRESS_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// The most addresses that are tried, so that the client gets an answer within its timeout.
 const ADDRESSES_MAX: usize = 4;
 
-/// Returns the spec that the guest runs with. With a `port`, it also returns the address at which
-/// the hypervisor forwards it, if the guest has no interface on the node.
+/// Returns the spec that the guest runs with. With a `port`, it also returns a connection through
+/// the hypervisor, if the guest has no interface on the node.
 async fn find_guest(
     env: &NodeEnv,
     instance: InstanceUuid,
     port: Option<u16>,
-) -> Result<(GuestSpec, Option<SocketAddr>), Fault> {
+) -> Result<(GuestSpec, Option<TcpStream>), Fault> {
     let not_running = || Fault::new(FaultCode::WrongState, "the guest is not running");
     let to_fault = |error| guest_fault(&error, "look for the guest's address");
     let guest = env.find_guest(instance).await?.filter(|guest| !guest.state.has_ended());
     let hypervisor =
         env.hypervisors.get(guest.ok_or_else(not_running)?.hypervisor).map_err(to_fault)?;
     if let Some(ports) = hypervisor.capabilities().ports {
-        let forward = match port {
-            Some(port) => ports.forward(instance, port).await.map_err(to_fault)?,
+        let stream = match port {
+            Some(port) => ports.connect(instance, port).await.map_err(to_fault)?,
             None => None,
         };
-        return Ok((ports.running_spec(instance).await.map_err(to_fault)?, forward));
+        return Ok((ports.running_spec(instance).await.map_err(to_fault)?, stream));
     }
     let attempted = "read the last starts";
     let starts = env.run_with_journal(attempted, |journal| journal.last_starts()).await;
@@ -70,18 +70,25 @@ async fn connect(
     instance: InstanceUuid,
     request: ConnectGuest,
 ) -> Result<TunnelId, Fault> {
-    let (spec, forward) = find_guest(env, instance, Some(request.port)).await?;
-    let addresses =
-        forward.map_or_else(|| list_addresses(&spec.nics, request.port), |address| vec![address]);
+    let stream = match find_guest(env, instance, Some(request.port)).await? {
+        (_, Some(stream)) => stream,
+        (spec, None) => connect_directly(env, &spec.nics, &request).await?,
+    };
+    // Without it, only the echo of single keys would be slower.
+    let _optional = stream.set_nodelay(true);
+    env.tunnels.open(instance, Server::Guest, Socket::new(stream)).await
+}
+
+async fn connect_directly(
+    env: &NodeEnv,
+    nics: &[Nic],
+    request: &ConnectGuest,
+) -> Result<TcpStream, Fault> {
     let timeout = ADDRESS_TIMEOUT_MAX.min(request.timeout.into());
     let mut first_failure = None;
-    for address in addresses {
+    for address in list_addresses(nics, request.port) {
         let error = match tokio::time::timeout(timeout, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => {
-                // Without it, only the echo of single keys would be slower.
-                let _optional = stream.set_nodelay(true);
-                return env.tunnels.open(instance, Server::Guest, Socket::new(stream)).await;
-            }
+            Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error,
             Err(elapsed) => elapsed.into(),
         };
