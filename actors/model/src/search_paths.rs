@@ -51,6 +51,16 @@ pub const DEFAULT_STATE_DIR: &str = "/var/lib/gantry";
 /// Where a daemon with the default state directory stores exports.
 pub const EXPORT_DIR: &str = "/srv/ganeti/export";
 
+/// Where the daemon with this state directory stores exports.
+#[must_use]
+pub fn export_dir(state_dir: &Path) -> PathBuf {
+    if state_dir == Path::new(DEFAULT_STATE_DIR) {
+        EXPORT_DIR.into()
+    } else {
+        state_dir.join("export")
+    }
+}
+
 /// Where a daemon with the default state directory stores its copies of the cluster's images. They
 /// are close to the disks, so that they can be cloned.
 pub const IMAGE_DIR: &str = "/srv/ganeti/image-store";

@@ -1,19 +1,15 @@
 //! The `gantry ovf` commands, also available as `ovfconverter`.
 
-use std::path::Path;
-
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXPORT_DIR};
+use gantry_model::search_paths::export_dir;
 pub(crate) use gantry_ovf::OvfCommand;
 use gantry_ovf::{Event, OvfError};
 use gantry_wire::ErrorChain;
 use serde_json::json;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<(), CommandError> {
-    let state_dir = ctx.state_dir();
-    let has_custom_state_dir = state_dir != Path::new(DEFAULT_STATE_DIR);
-    let exports = if has_custom_state_dir { state_dir.join("export") } else { EXPORT_DIR.into() };
+    let exports = export_dir(&ctx.state_dir());
     let (sender, mut events) = tokio::sync::mpsc::channel(16);
     let task = tokio::task::spawn_blocking(move || {
         gantry_ovf::run(&command, &exports, &mut |event| drop(sender.blocking_send(event)))

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use gantry_host::fs::durable;
 use gantry_model::config::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport};
 use gantry_model::names::InstanceName;
-use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXPORT_DIR};
+use gantry_model::search_paths::export_dir;
 
 const CONFIG_FILE: &str = "config.ini";
 const NEW_DIR: &str = ".new";
@@ -44,8 +44,7 @@ fn dump_path(dir: &Path, file: &str) -> io::Result<PathBuf> {
 impl Exports {
     /// The exports of the daemon with this state directory.
     pub(crate) fn new(state_dir: &Path) -> Self {
-        let is_custom = state_dir != Path::new(DEFAULT_STATE_DIR);
-        Self(if is_custom { state_dir.join("export") } else { EXPORT_DIR.into() })
+        Self(export_dir(state_dir))
     }
 
     /// The paths of the finished export, the export being built, and the export being replaced.
