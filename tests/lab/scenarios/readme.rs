@@ -111,8 +111,10 @@ fn a_user_launches_a_guest_logs_in_and_removes_everything() {
     user.run(&format!("{} 'exit 7' || echo $?", readme.log_in)).assert_is("7");
     user.run(
         "cd $(mktemp -d); head -c 3M /dev/urandom >sent; gantry ssh --config >config
-         scp -F config sent web1:; scp -F config web1:sent got; cmp sent got; rm -r $PWD",
+         scp -F config sent web1.gantry:; scp -F config web1.gantry:sent got
+         cmp sent got; rm -r $PWD",
     );
+    server.run("ss -Hltn").assert_is("");
     server.assert_fails("test -e /var/lib/gantry", "");
 
     // As after a reboot.
@@ -189,7 +191,8 @@ fn a_launched_cluster_grows_and_a_guest_moves_with_its_connections() {
     node1.wait_for("gantry ssh db1 'sha256sum <got'", sent.text());
 
     // The second node has no key of the user's, so it gets as far as the guest's refusal.
-    node2.assert_fails("gantry ssh -o BatchMode=yes db1 true", "debian@db1: Permission denied");
+    let refused = node2.run("! gantry ssh -o BatchMode=yes db1 true");
+    refused.assert_matches("debian@db1.gantry: Permission denied");
     node1.run("gantry cluster verify");
 }
 

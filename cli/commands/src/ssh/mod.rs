@@ -22,7 +22,8 @@ use self::target::{SSH_PORT, Target};
 /// user-mode networking. The host key of a guest from `gantry launch` is known in advance; that of
 /// any other is remembered at the first login. The exit status is that of ssh.
 ///
-/// For scp, Ansible and editors, put the output of --config into your ssh configuration.
+/// For scp, Ansible and editors, put the output of --config into your ssh configuration, and
+/// use names such as web1.gantry.
 ///
 /// Example: gantry ssh web1 uname -a
 #[derive(Clone, Debug, clap::Args)]

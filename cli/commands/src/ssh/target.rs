@@ -77,6 +77,8 @@ impl Target {
             ("HostKeyAlias", alias),
             ("UserKnownHostsFile", quote_path(&file)),
             ("StrictHostKeyChecking", checking.to_owned()),
+            // Whoever controls the guest could use the agent.
+            ("ForwardAgent", "no".to_owned()),
             ("UpdateHostKeys", "no".to_owned()),
             // A shared connection to another host of this name must not be used.
             ("ControlPath", "none".to_owned()),
@@ -90,16 +92,22 @@ impl Target {
         Ok(Self { name, user, options })
     }
 
+    /// The guest's name for ssh. Without the suffix, a project's member could name an instance
+    /// after any host, and get the logins and settings that are meant for that one.
+    fn host(&self) -> String {
+        format!("{}.gantry", self.name)
+    }
+
     /// The arguments of ssh, up to the command.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let options = self.options.iter().map(|(name, value)| format!("-o{name}={value}"));
-        options.chain(["--".to_owned(), self.name.to_string()]).collect()
+        options.chain(["--".to_owned(), self.host()]).collect()
     }
 
     /// The same as a section of a configuration file.
     pub(crate) fn config_block(&self) -> String {
         let options = self.options.iter().map(|(name, value)| format!("    {name} {value}\n"));
-        format!("Host {}\n{}\n", self.name, options.collect::<String>())
+        format!("Host {}\n{}\n", self.host(), options.collect::<String>())
     }
 }
 
