@@ -60,6 +60,16 @@ impl User {
         messages.to_owned()
     }
 
+    fn kill_processes(&self) {
+        eventually("the end of the daemon and the guests", || {
+            let processes = self.dir.find_processes();
+            for process in &processes {
+                drop(process.kill());
+            }
+            processes.is_empty().then_some(())
+        });
+    }
+
     fn list_instances(&self) -> String {
         self.run("instance list --no-headers --separator=: -o name,status").success().to_owned()
     }
@@ -92,11 +102,7 @@ fn a_repeated_launch_continues_after_a_reboot() {
     let user = User::new();
     assert!(user.launch("web1").contains("This machine has no cluster"));
     let uuid = user.run("instance list --no-headers -o uuid").stdout;
-    eventually("the end of the daemon and the guest", || {
-        let processes = user.dir.find_processes();
-        processes.iter().for_each(|process| drop(process.kill()));
-        processes.is_empty().then_some(())
-    });
+    user.kill_processes();
 
     let messages = user.launch("web1");
     assert!(!messages.contains("Copying"), "{messages}");
@@ -137,4 +143,42 @@ fn launch_does_not_take_over_an_instance_that_it_has_not_made() {
     let output = user.run(&format!("launch {} other", user.dir.join("tiny.img").display()));
     assert!(output.failure(1).contains("instance other already exists"), "{output}");
     assert!(user.list_instances().contains("other:ADMIN_down"));
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn teardown_keeps_an_instance_with_another_disk() {
+    let user = User::new();
+    user.launch("web1");
+    user.run("instance modify --disk add:size=1M web1").success();
+    assert!(user.run("teardown --force").success().contains("it also has: instance web1, image"));
+    assert_eq!(user.list_instances(), "web1:running\n");
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn teardown_keeps_a_cluster_with_another_file_among_its_disks() {
+    let user = User::new();
+    user.launch("web1");
+    let file = user.state_dir().join("file-storage/mine.qcow2");
+    std::fs::write(&file, "data").expect("a file");
+    assert!(user.run("teardown --force").success().contains("mine.qcow2"));
+    assert!(file.exists());
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn teardown_refuses_a_state_directory_that_is_damaged_or_not_the_original() {
+    let user = User::new();
+    user.launch("web1");
+    user.kill_processes();
+    let [state_dir, moved] = [user.state_dir(), user.home.join("moved")];
+    std::fs::rename(&state_dir, &moved).expect("it exists");
+    let output = user.run(&format!("teardown --force --state-dir {}", moved.display()));
+    assert!(output.failure(1).contains("was copied or moved"), "{output}");
+
+    std::fs::rename(&moved, &state_dir).expect("it exists");
+    std::fs::remove_file(state_dir.join("node.json")).expect("it exists");
+    assert!(!user.run("teardown --force").is_success());
+    assert!(state_dir.join("file-storage/web1").exists());
 }

@@ -135,6 +135,20 @@ async fn start_detached(state_dir: &Path) -> Result<(), MachineError> {
     Ok(())
 }
 
+/// A symbolic link or a mount point is the user's, and is only emptied.
+fn remove_state_dir(state_dir: &Path) -> std::io::Result<()> {
+    for entry in state_dir.read_dir()? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())?;
+        } else {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    let _not_ours = std::fs::remove_dir(state_dir);
+    Ok(())
+}
+
 impl Workstation for LocalMachine {
     fn is_root(&self) -> bool {
         nix::unistd::geteuid().is_root()
@@ -187,7 +201,7 @@ impl Workstation for LocalMachine {
             for dir in image_dir(state_dir).ancestors().take(2).filter(|dir| *dir != state_dir) {
                 let _in_use = std::fs::remove_dir(dir);
             }
-            std::fs::remove_dir_all(state_dir)
+            remove_state_dir(state_dir)
                 .map_err(caused_by(&format!("delete {}", state_dir.display())))
         })
     }

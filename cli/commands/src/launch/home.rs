@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, UdpSocket};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use gantry_client::LocalTransport;
@@ -10,6 +11,7 @@ use gantry_framework::error::{CommandError, CommandErrorKind};
 use gantry_framework::machine::{DEFAULT_PORT, MachineErrorKind};
 use gantry_model::config::{InstancePolicy, MasterIpChoice, NicMode};
 use gantry_model::ids::ClusterUuid;
+use serde::{Deserialize, Serialize};
 
 use crate::cluster::init::default_init_args;
 use crate::installation::disk::file_error;
@@ -22,9 +24,29 @@ const CLUSTER_NAME: &str = "gantry.internal";
 /// The ports from which a user's daemon gets its own. They are below those that Linux hands out.
 const USER_PORTS: std::ops::Range<u16> = 21_811..22_811;
 
-/// The cluster that `launch` has created in this directory, if it has.
-pub(super) fn read_marker(state_dir: &Path) -> Option<ClusterUuid> {
-    std::fs::read_to_string(state_dir.join(MARKER_FILE)).ok()?.trim().parse().ok()
+/// The content of the marker file.
+#[derive(Serialize, Deserialize)]
+struct Marker {
+    cluster: ClusterUuid,
+    /// Without symbolic links.
+    state_dir: PathBuf,
+}
+
+/// The cluster that `launch` has created in the state directory, if the command uses that one.
+///
+/// # Errors
+/// If the directory is a copy. Its instances would have the disks of the original.
+pub(super) fn find_own_cluster(ctx: &Context<'_>) -> Result<Option<ClusterUuid>, CommandError> {
+    let state_dir = ctx.state_dir();
+    let bytes = std::fs::read(state_dir.join(MARKER_FILE)).unwrap_or_default();
+    let marker = serde_json::from_slice::<Marker>(&bytes).ok();
+    let Some(marker) = marker.filter(|_| ctx.globals.endpoint.is_none()) else { return Ok(None) };
+    if state_dir.canonicalize().map_err(file_error("find", &state_dir))? != marker.state_dir {
+        let (here, original) = (state_dir.display(), marker.state_dir.display());
+        let text = format!("{here} was copied or moved from {original}, where its disks belong");
+        return Err(CommandError::argument(text).hint("use the original, or move this one back"));
+    }
+    Ok(Some(marker.cluster))
 }
 
 /// Whether a directory is missing or empty. Anything else may belong to a cluster, even if it
@@ -39,7 +61,7 @@ fn is_unused(dir: &Path) -> bool {
 /// Starts the daemon of a cluster from `launch` if it is not running, as after a reboot.
 pub(crate) async fn wake_own_cluster(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();
-    let is_own = ctx.globals.endpoint.is_none() && read_marker(&state_dir).is_some();
+    let is_own = find_own_cluster(ctx)?.is_some();
     // Root's daemon is a service, which the administrator may have stopped on purpose.
     let is_service = ctx.machine.is_root() && ctx.machine.read_installed_unit().is_some();
     if is_own
@@ -93,6 +115,10 @@ async fn create_cluster(ctx: &mut Context<'_>, state_dir: PathBuf) -> Result<(),
     ))?;
     warnings.iter().try_for_each(|warning| ctx.warn(&format!("Warning: {warning}")))?;
 
+    if state_dir.exists() {
+        let private = std::fs::Permissions::from_mode(0o700);
+        std::fs::set_permissions(&state_dir, private).map_err(file_error("protect", &state_dir))?;
+    }
     let mut init = default_init_args(CLUSTER_NAME, state_dir.clone())?;
     init.master_ip = Some(MasterIpChoice::Disabled);
     init.policy = InstancePolicy::without_bounds(init.enabled_disk_templates.clone());
@@ -110,15 +136,18 @@ async fn create_cluster(ctx: &mut Context<'_>, state_dir: PathBuf) -> Result<(),
         }
         created => created?,
     };
-    let marker = state_dir.join(MARKER_FILE);
-    std::fs::write(&marker, format!("{}\n", created.cluster))
-        .map_err(file_error("write", &marker))?;
+    write_marker(&state_dir, created.cluster).map_err(file_error("write in", &state_dir))?;
     if !machine.start_daemon(&state_dir).await? {
         ctx.warn(
             "Its daemon keeps running. After a reboot, `gantry launch` or `gantry ssh` starts it.",
         )?;
     }
     Ok(())
+}
+
+fn write_marker(state_dir: &Path, cluster: ClusterUuid) -> std::io::Result<()> {
+    let marker = Marker { cluster, state_dir: state_dir.canonicalize()? };
+    std::fs::write(state_dir.join(MARKER_FILE), serde_json::to_vec(&marker)?)
 }
 
 /// Starts at a port of the user's own, because the daemons of others may not be running now.

@@ -5,6 +5,7 @@
 mod boot;
 pub(crate) mod home;
 mod image;
+mod plan;
 mod record;
 pub(crate) mod teardown;
 
@@ -85,7 +86,7 @@ pub(crate) struct Args {
     timeout: u32,
 }
 
-/// What `launch` and `teardown` need to know about an instance.
+/// What `launch` needs to know about an instance.
 #[derive(Deserialize)]
 struct InstanceView {
     name: InstanceName,
@@ -184,7 +185,7 @@ async fn continue_with(
     existing: InstanceView,
 ) -> Result<(), CommandError> {
     let name = &existing.name;
-    if !launches.has_made(&existing) || existing.os != args.image.os_name()? {
+    if !launches.has_made(name, &existing.tags) || existing.os != args.image.os_name()? {
         let text =
             format!("instance {name} already exists, and was not launched from this image by you");
         return Err(CommandError::argument(text).hint("choose another name"));

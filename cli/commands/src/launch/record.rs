@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use super::{InstanceView, NetworkView};
+use super::NetworkView;
 use crate::installation::disk::file_error;
 use crate::ssh::profile::{Profile, create_private_dir, data_dir};
 
@@ -106,8 +106,8 @@ impl Launches {
         format!("launched:{}", gantry_wire::hex(&digest[..6]))
     }
 
-    pub(super) fn has_made(&self, instance: &InstanceView) -> bool {
-        instance.tags.contains(&self.tag(&instance.name))
+    pub(super) fn has_made(&self, name: &InstanceName, tags: &[String]) -> bool {
+        tags.contains(&self.tag(name))
     }
 
     /// Runs a job, shows its progress, and records what it has created.
