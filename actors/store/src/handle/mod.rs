@@ -73,7 +73,7 @@ struct Inner {
     /// Whether shutdown or abort was requested.
     stop_requested: AtomicBool,
     writer_ended: watch::Receiver<bool>,
-    threads: Mutex<Vec<RuntimeThread>>,
+    thread: Mutex<Option<RuntimeThread>>,
     commit_hook: OnceLock<CommitHook>,
 }
 
@@ -107,7 +107,7 @@ impl Store {
             propose_lock: tokio::sync::Mutex::new(()),
             stop_requested: AtomicBool::new(false),
             writer_ended: node.writer_ended,
-            threads: Mutex::new(node.threads),
+            thread: Mutex::new(node.thread),
             commit_hook: OnceLock::new(),
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -260,8 +260,8 @@ impl Inner {
         self.context.abort();
         self.leadership.send_replace(Leadership::Stopped);
         self.log.file().close();
-        let threads = std::mem::take(&mut *self.threads.lock());
-        drop(threads);
+        let thread = self.thread.lock().take();
+        drop(thread);
     }
 }
 

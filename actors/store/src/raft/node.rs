@@ -59,7 +59,8 @@ pub(crate) struct Node {
     /// The transport to the other members, with recovery generation checks.
     pub(crate) transport: Arc<dyn RaftTransport>,
     pub(crate) backoff: Arc<Mutex<ElectionBackoff>>,
-    pub(crate) threads: Vec<RuntimeThread>,
+    /// The Raft thread, which joins the log's before it ends.
+    pub(crate) thread: Option<RuntimeThread>,
 }
 
 /// A thread that is stopped and joined on drop.
@@ -94,9 +95,9 @@ impl Drop for RuntimeThread {
 pub(crate) fn start(config: &StoreConfig) -> BoxFuture<'_, Result<Node, OpenError>> {
     let context = NodeContext::new(config.seed, config.raft_thread);
     match config.raft_thread {
-        RaftThread::Caller => {
-            Box::pin(context.clone().enter(start_on_current_runtime(config.clone(), context)))
-        }
+        RaftThread::Caller => Box::pin(context.clone().enter(async move {
+            start_on_current_runtime(config.clone(), context, &mut None).await
+        })),
         RaftThread::Dedicated => Box::pin(start_on_thread(config, context)),
     }
 }
@@ -111,26 +112,25 @@ async fn start_on_thread(
         // The log's writer is started from here, and inherits the priority.
         gantry_runtime::raise_thread_priority();
         context.clone().enter(async move {
-            let result = start_on_current_runtime(thread_config, context).await;
+            let mut log_thread = None;
+            let result = start_on_current_runtime(thread_config, context, &mut log_thread).await;
             if started.send(result).is_ok() {
                 // Nothing is ever sent; this returns when the sender is dropped.
                 let _dropped = stopped.await;
             }
+            // It only ends after the tasks of this runtime, so it cannot be joined here.
+            log_thread
         })
     })?;
     let result = starting.await.unwrap_or_else(|_| {
         let reason = "its thread ended while it started".to_owned();
         Err(OpenError::Raft { dir: config.dir.clone(), reason })
     });
-    // The Raft thread must stop first, because it feeds the log thread.
-    result.map(|mut node| {
-        node.threads.insert(0, thread);
-        node
-    })
+    result.map(|node| Node { thread: Some(thread), ..node })
 }
 
-/// Runs a future on a new thread with its own runtime.
-fn spawn_runtime<F: Future<Output = ()>>(
+/// Runs a future on a new thread with its own runtime. Its output is dropped after that runtime.
+fn spawn_runtime<F: Future>(
     name: &'static str,
     run: impl FnOnce(oneshot::Receiver<()>) -> F + Send + 'static,
 ) -> Result<RuntimeThread, OpenError> {
@@ -140,7 +140,11 @@ fn spawn_runtime<F: Future<Output = ()>>(
     let (stop, stopped) = oneshot::channel();
     let thread = std::thread::Builder::new()
         .name(name.into())
-        .spawn(move || runtime.block_on(run(stopped)))
+        .spawn(move || {
+            let output = runtime.block_on(run(stopped));
+            drop(runtime);
+            drop(output);
+        })
         .map_err(failed)?;
     Ok(RuntimeThread { stop: Some(stop), thread: Some(thread) })
 }
@@ -188,9 +192,11 @@ pub(crate) fn open_error(config: &StoreConfig, source: DiskError) -> OpenError {
     }
 }
 
+/// Puts the log's thread into `log_thread`, if there is one, even if the start fails later.
 async fn start_on_current_runtime(
     mut config: StoreConfig,
     context: Arc<NodeContext>,
+    log_thread: &mut Option<RuntimeThread>,
 ) -> Result<Node, OpenError> {
     let in_raft = |reason: String| OpenError::Raft { dir: config.dir.clone(), reason };
     let raft_config = raft_config(&config)?;
@@ -219,7 +225,8 @@ async fn start_on_current_runtime(
     let machine =
         StateMachine::new(snapshot, parts).map_err(|source| open_error(&config, source))?;
     let (orders, queue) = writer::new_queue();
-    let (writer_ended, threads) = start_writer(config.raft_thread, &context, log.clone(), queue)?;
+    let writer_ended;
+    (writer_ended, *log_thread) = start_writer(config.raft_thread, &context, log.clone(), queue)?;
     let store = LogStore::new(log.clone(), orders);
     let backoff = Arc::new(Mutex::new(ElectionBackoff::default()));
     let network = Network {
@@ -260,7 +267,7 @@ async fn start_on_current_runtime(
         leadership,
         transport: config.transport.clone(),
         backoff,
-        threads,
+        thread: None,
     };
     spawn_peer_tasks(&config, &node, checkpoint_queue);
     if node.stopper.may_vote() {
@@ -276,21 +283,21 @@ fn start_writer(
     context: &Arc<NodeContext>,
     log: Arc<LogShared>,
     queue: mpsc::Receiver<WriteRequest>,
-) -> Result<(watch::Receiver<bool>, Vec<RuntimeThread>), OpenError> {
+) -> Result<(watch::Receiver<bool>, Option<RuntimeThread>), OpenError> {
     let (ended, writer_ended) = watch::channel(false);
     let writing = async move {
         writer::run(log, queue).await;
         ended.send_replace(true);
     };
-    let threads = match home {
+    let thread = match home {
         RaftThread::Caller => {
             context.spawn(writing);
-            Vec::new()
+            None
         }
         // The writer exits when all senders are dropped, never in the middle of a transaction.
-        RaftThread::Dedicated => vec![spawn_runtime(LOG_THREAD, move |_stopped| writing)?],
+        RaftThread::Dedicated => Some(spawn_runtime(LOG_THREAD, move |_stopped| writing)?),
     };
-    Ok((writer_ended, threads))
+    Ok((writer_ended, thread))
 }
 
 /// Spawns the tasks that compare state hashes with peers and fetch missing history from them.

@@ -25,6 +25,13 @@ async fn an_empty_store_is_not_initialised_and_accepts_nothing() {
 }
 
 #[tokio::test]
+async fn a_store_opens_after_an_earlier_opening_was_cancelled() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(futures_util::FutureExt::now_or_never(Store::open(real_disk_config(dir.path()))));
+    Store::open(real_disk_config(dir.path())).await.expect("opens");
+}
+
+#[tokio::test]
 async fn proposal_is_readable_at_its_revision() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, term) = bootstrap(real_disk_config(dir.path())).await;
