@@ -7,12 +7,13 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
+use tokio::time::Instant;
 
 use crate::child::{command, read_stdout};
-use crate::daemon_fixture::{create_bench_dir, gantry_binary};
+use crate::daemon_fixture::{block_on, create_bench_dir, gantry_binary};
 use crate::guests::{PlainQemu, QEMU};
 use crate::harness::{Budget, Figure, Options};
 
@@ -72,7 +73,7 @@ fn write_seed(dir: &Path) -> anyhow::Result<()> {
     read_stdout(&mut tool(GENISOIMAGE, dir, line)).map(drop)
 }
 
-fn time_plain_qemu(dir: &Path, image: &str) -> anyhow::Result<f64> {
+async fn time_plain_qemu(dir: &Path, image: &str) -> anyhow::Result<f64> {
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let machine = format!(
         "-machine q35,accel=kvm:tcg -cpu max -m 1G -display none -serial null \
@@ -89,7 +90,7 @@ fn time_plain_qemu(dir: &Path, image: &str) -> anyhow::Result<f64> {
     let _qemu = PlainQemu(tool(QEMU, dir, &machine).stderr(Stdio::null()).spawn()?);
     while !tool(SSH, dir, &login).stderr(Stdio::null()).status()?.success() {
         ensure!(started_at.elapsed() < TIMEOUT, "the plain guest allowed no login");
-        std::thread::sleep(POLL_INTERVAL);
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(started_at.elapsed().as_secs_f64())
 }
@@ -114,7 +115,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let mut theirs = Vec::new();
     for _ in 0..options.passes(3) {
         ours.push(home.time_launch(&image)?);
-        theirs.push(time_plain_qemu(&home.dir, &image)?);
+        theirs.push(block_on(time_plain_qemu(&home.dir, &image))?);
     }
     let figure = Figure::from_passes("from launch to the login", "s", &ours, ("QEMU", &theirs));
     Ok(vec![figure.with_budget(Budget::RatioMax(1.15))])

@@ -122,7 +122,7 @@ pub fn check_reserve(file: &File) -> io::Result<()> {
     if space.blocks_available().saturating_mul(space.fragment_size()) >= reserve {
         return Ok(());
     }
-    let text = format!("the file system has less than {} MiB left", reserve >> 20);
+    let text = format!("the file system is nearly full, and {} MiB must stay free", reserve >> 20);
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 

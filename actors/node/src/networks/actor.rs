@@ -174,7 +174,7 @@ impl NetworksActor {
             }
             if actor.state.record.as_ref().is_none_or(|record| !record.is_empty()) {
                 let check = |actor: &mut Self, ctx: &mut Context<Self>| {
-                    actor.run(Request::Check, None, ctx)
+                    actor.run(Request::Check, None, ctx);
                 };
                 actor.timer = Some(ctx.after(CHECK_INTERVAL, check));
             }
