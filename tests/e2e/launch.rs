@@ -182,3 +182,16 @@ fn teardown_refuses_a_state_directory_that_is_damaged_or_not_the_original() {
     assert!(!user.run("teardown --force").is_success());
     assert!(state_dir.join("file-storage/web1").exists());
 }
+
+#[test]
+#[ignore = "needs QEMU"]
+fn launch_begins_again_after_it_has_created_half_a_cluster() {
+    let user = User::new();
+    user.launch("web1");
+    user.run("instance remove --force --shutdown-timeout 0 web1").success();
+    user.kill_processes();
+    let state_dir = user.state_dir();
+    std::fs::rename(state_dir.join("launched"), state_dir.join("launching")).expect("it exists");
+    std::fs::remove_file(state_dir.join("node.json")).expect("it exists");
+    assert!(user.launch("web1").contains("This machine has no cluster"));
+}

@@ -17,7 +17,7 @@ use gantry_model::reasons::Reason;
 pub use gantry_model::search_paths::DEFAULT_STATE_DIR;
 use serde_json::Value;
 
-use crate::error::CommandError;
+use crate::error::{CommandError, CommandErrorKind};
 use crate::io::Io;
 use crate::machine::Machine;
 use crate::options::{GlobalArgs, OpOptions};
@@ -165,7 +165,8 @@ impl<'a> Context<'a> {
     /// own cluster if `gantry launch` has created one, else the default.
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
-        let own = || self.user_state_dir().filter(|dir| dir.join(NODE_FILE).exists());
+        let is_used = |dir: &PathBuf| dir.read_dir().is_ok_and(|mut files| files.next().is_some());
+        let own = || self.user_state_dir().filter(is_used);
         self.explicit_state_dir().or_else(own).unwrap_or_else(|| DEFAULT_STATE_DIR.into())
     }
 
@@ -194,7 +195,15 @@ impl<'a> Context<'a> {
         }
         let endpoint = self.globals.endpoint.clone();
         let connector = self.connector();
-        let client = connector.connect(self.state_dir(), endpoint).await?;
+        let is_users_own = endpoint.is_none() && self.user_state_dir() == Some(self.state_dir());
+        let connected = connector.connect(self.state_dir(), endpoint).await;
+        let client = connected.map_err(|error| {
+            let mut error = CommandError::from(error);
+            if is_users_own && error.kind == CommandErrorKind::Failed {
+                error.hints = vec!["`gantry ssh` and `gantry launch` start your daemon".to_owned()];
+            }
+            error
+        })?;
         let daemon = client.describe();
         let trace = client.trace();
         tracing::debug!(%trace, %daemon, noun = self.noun, verb = self.verb, "connected");

@@ -118,10 +118,11 @@ fn a_user_launches_a_guest_logs_in_and_removes_everything() {
     server.assert_fails("test -e /var/lib/gantry", "");
 
     // As after a reboot.
+    readme.type_in(&user, "sync sent");
     server.run("pkill -9 --uid user");
     server.wait_for("pgrep --count --uid user || true", "^0$");
-    user.run(&readme.launch).assert_lacks("Downloading");
     readme.type_in(&user, "ls").assert_matches("^sent$");
+    user.run(&readme.launch).assert_lacks("Downloading");
 
     readme.tear_down(&user).assert_matches("^Removed the cluster");
     server.run(list_files).assert_is(files_before.text());

@@ -14,6 +14,9 @@ use tokio::time::Instant;
 
 use crate::ssh::target::{SSH_PORT, Target};
 
+/// How long a guest may take from its start to a login, in seconds, unless the user says otherwise.
+pub(crate) const BOOT_TIMEOUT_S: u32 = 600;
+
 /// The pause between two attempts. It is lost on average half, when the guest is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -91,18 +94,27 @@ fn is_only_the_key(complaint: &str) -> bool {
     complaint.contains("Permission denied") && !complaint.contains("booting")
 }
 
-/// Returns the account that can log in.
-pub(super) async fn await_login(
+/// The end of the wait for a guest.
+pub(crate) struct Login {
+    /// The account that was tried.
+    pub(super) user: Option<String>,
+    /// False if the guest is ready, but has accepted none of the keys that ssh has offered.
+    pub(super) has_succeeded: bool,
+}
+
+/// Waits until the guest allows logins.
+pub(crate) async fn await_login(
     ctx: &mut Context<'_>,
     name: &InstanceName,
     instance: InstanceUuid,
     timeout_s: u32,
-) -> Result<Option<String>, CommandError> {
+) -> Result<Login, CommandError> {
     ctx.warn(&format!("Waiting for {name} to boot"))?;
     let client = ctx.client().await?;
     let target = Target::find(ctx, name, SSH_PORT, None).await?;
-    let login =
-        [vec!["-oBatchMode=yes".to_owned()], target.arguments(), vec!["true".to_owned()]].concat();
+    // cloud-init does not flush the keys, and never writes them again if a power cut loses them.
+    let command = "sync; true".to_owned();
+    let login = [vec!["-oBatchMode=yes".to_owned()], target.arguments(), vec![command]].concat();
     let started_at = Instant::now();
     let mut console = ConsoleTail::default();
     let problem = loop {
@@ -110,10 +122,9 @@ pub(super) async fn await_login(
             Ok(Some(reason)) => reason,
             // A server answers before the boot is far enough for users to log in.
             Ok(None) => match ctx.machine.clone().try_ssh(login.clone()).await? {
-                None => return Ok(target.user),
+                None => return Ok(Login { user: target.user, has_succeeded: true }),
                 Some(complaint) if is_only_the_key(&complaint) => {
-                    ctx.warn("Warning: Its ssh server answers, but no login with a key succeeded")?;
-                    return Ok(target.user);
+                    return Ok(Login { user: target.user, has_succeeded: false });
                 }
                 Some(complaint) => {
                     tokio::time::sleep(LOGIN_RETRY_DELAY).await;

@@ -1,7 +1,9 @@
 //! Finds the cluster that `launch` works in, and creates one if this machine has none.
 
-use std::io::ErrorKind;
+use std::ffi::OsString;
+use std::io::{ErrorKind, Write as _};
 use std::net::{Ipv4Addr, UdpSocket};
+use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -11,78 +13,107 @@ use gantry_framework::error::{CommandError, CommandErrorKind};
 use gantry_framework::machine::{DEFAULT_PORT, MachineErrorKind};
 use gantry_model::config::{InstancePolicy, MasterIpChoice, NicMode};
 use gantry_model::ids::ClusterUuid;
-use serde::{Deserialize, Serialize};
 
 use crate::cluster::init::default_init_args;
 use crate::installation::disk::file_error;
 
-/// The file in a state directory that names the cluster which `launch` has created there.
+/// The file that marks the state directory of a cluster from `launch`. It has the directory's path,
+/// without symbolic links.
 const MARKER_FILE: &str = "launched";
+
+/// The marker's name until the cluster is complete. No daemon has run in such a directory.
+const UNFINISHED_FILE: &str = "launching";
+
+/// The file that any failed `gantry cluster init` or `gantry join` leaves behind.
+const LOCK_FILE: &str = "lock";
 
 const CLUSTER_NAME: &str = "gantry.internal";
 
 /// The ports from which a user's daemon gets its own. They are below those that Linux hands out.
 const USER_PORTS: std::ops::Range<u16> = 21_811..22_811;
 
-/// The content of the marker file.
-#[derive(Serialize, Deserialize)]
-struct Marker {
-    cluster: ClusterUuid,
-    /// Without symbolic links.
-    state_dir: PathBuf,
-}
-
-/// The cluster that `launch` has created in the state directory, if the command uses that one.
+/// Whether the command uses a cluster that `launch` has created.
 ///
 /// # Errors
 /// If the directory is a copy. Its instances would have the disks of the original.
-pub(super) fn find_own_cluster(ctx: &Context<'_>) -> Result<Option<ClusterUuid>, CommandError> {
+pub(crate) fn is_own_cluster(ctx: &Context<'_>) -> Result<bool, CommandError> {
     let state_dir = ctx.state_dir();
-    let bytes = std::fs::read(state_dir.join(MARKER_FILE)).unwrap_or_default();
-    let marker = serde_json::from_slice::<Marker>(&bytes).ok();
-    let Some(marker) = marker.filter(|_| ctx.globals.endpoint.is_none()) else { return Ok(None) };
-    if state_dir.canonicalize().map_err(file_error("find", &state_dir))? != marker.state_dir {
-        let (here, original) = (state_dir.display(), marker.state_dir.display());
+    let marker = std::fs::read(state_dir.join(MARKER_FILE)).ok();
+    let Some(marker) = marker.filter(|_| ctx.globals.endpoint.is_none()) else { return Ok(false) };
+    let original = PathBuf::from(OsString::from_vec(marker));
+    if state_dir.canonicalize().map_err(file_error("find", &state_dir))? != original {
+        let (here, original) = (state_dir.display(), original.display());
         let text = format!("{here} was copied or moved from {original}, where its disks belong");
         return Err(CommandError::argument(text).hint("use the original, or move this one back"));
     }
-    Ok(Some(marker.cluster))
+    Ok(true)
 }
 
-/// Whether a directory is missing or empty. Anything else may belong to a cluster, even if it
-/// cannot be read or used now, and then no second one may be created.
+/// Whether `launch` has failed or was interrupted while it created a cluster here.
+pub(super) fn is_unfinished(dir: &Path) -> bool {
+    dir.join(UNFINISHED_FILE).exists() && !dir.join(NODE_FILE).exists()
+}
+
+/// The cluster from `launch` whose files are all that this directory has. A daemon moves them into
+/// a directory of their own when its cluster is destroyed.
+pub(super) fn find_destroyed_cluster(dir: &Path) -> Option<ClusterUuid> {
+    let names = dir.read_dir().ok()?.flatten().map(|entry| entry.file_name());
+    let archives: Vec<ClusterUuid> =
+        names.filter_map(|name| name.to_str()?.strip_prefix("left-")?.parse().ok()).collect();
+    let [cluster] = archives[..] else { return None };
+    let was_launched = dir.join(format!("left-{cluster}")).join(MARKER_FILE).exists();
+    let is_reused = [NODE_FILE, "admin.pem"].iter().any(|name| dir.join(name).exists());
+    (was_launched && !is_reused).then_some(cluster)
+}
+
+/// Whether a directory is missing or as good as empty. Anything else may belong to a cluster, even
+/// if it cannot be read or used now, and then no second one may be created.
 fn is_unused(dir: &Path) -> bool {
     match dir.read_dir() {
-        Ok(mut entries) => entries.next().is_none(),
+        Ok(mut entries) => {
+            is_unfinished(dir)
+                || entries.all(|entry| entry.is_ok_and(|e| e.file_name() == LOCK_FILE))
+        }
         Err(error) => error.kind() == ErrorKind::NotFound,
     }
 }
 
-/// Starts the daemon of a cluster from `launch` if it is not running, as after a reboot.
-pub(crate) async fn wake_own_cluster(ctx: &mut Context<'_>) -> Result<(), CommandError> {
+/// Starts the daemon of a cluster from `launch` if it is not running, as after a reboot. Returns
+/// whether it has done so.
+pub(crate) async fn wake_own_cluster(ctx: &mut Context<'_>) -> Result<bool, CommandError> {
     let state_dir = ctx.state_dir();
-    let is_own = find_own_cluster(ctx)?.is_some();
+    let state_dir = std::path::absolute(&state_dir).map_err(file_error("find", &state_dir))?;
+    if ctx.globals.endpoint.is_some() || !state_dir.join(NODE_FILE).exists() {
+        return Ok(false);
+    }
+    let is_new =
+        std::fs::rename(state_dir.join(UNFINISHED_FILE), state_dir.join(MARKER_FILE)).is_ok();
     // Root's daemon is a service, which the administrator may have stopped on purpose.
     let is_service = ctx.machine.is_root() && ctx.machine.read_installed_unit().is_some();
-    if is_own
-        && !is_service
-        && state_dir.join(NODE_FILE).exists()
-        && matches!(LocalTransport::connect(&state_dir).await, Ok(None))
+    if !is_own_cluster(ctx)?
+        || (is_service && !is_new)
+        || !matches!(LocalTransport::connect(&state_dir).await, Ok(None))
     {
-        ctx.warn(&format!("Starting the daemon of your cluster in {}", state_dir.display()))?;
-        let state_dir = std::path::absolute(&state_dir).map_err(file_error("find", &state_dir))?;
-        ctx.machine.clone().start_daemon(&state_dir).await?;
+        return Ok(false);
     }
-    Ok(())
+    if !is_new {
+        ctx.warn(&format!("Starting the daemon of your cluster in {}", state_dir.display()))?;
+    }
+    let starts_at_boot = ctx.machine.clone().start_daemon(&state_dir).await?;
+    if is_new && !starts_at_boot {
+        ctx.warn(
+            "Its daemon keeps running. After a reboot, `gantry launch` or `gantry ssh` starts it.",
+        )?;
+    }
+    Ok(true)
 }
 
 /// Connects to the configured cluster, or creates one if there is no trace of any.
 pub(super) async fn ensure_cluster(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     if let Some(state_dir) = find_place_for_cluster(ctx) {
         create_cluster(ctx, state_dir).await?;
-    } else {
-        wake_own_cluster(ctx).await?;
     }
+    wake_own_cluster(ctx).await?;
     ctx.client().await.map(drop).map_err(|error| {
         if error.kind != CommandErrorKind::NotACluster {
             return error;
@@ -115,10 +146,10 @@ async fn create_cluster(ctx: &mut Context<'_>, state_dir: PathBuf) -> Result<(),
     ))?;
     warnings.iter().try_for_each(|warning| ctx.warn(&format!("Warning: {warning}")))?;
 
-    if state_dir.exists() {
-        let private = std::fs::Permissions::from_mode(0o700);
-        std::fs::set_permissions(&state_dir, private).map_err(file_error("protect", &state_dir))?;
+    if is_unfinished(&state_dir) {
+        machine.remove_node(&state_dir).await?;
     }
+    prepare_state_dir(&state_dir).map_err(file_error("write in", &state_dir))?;
     let mut init = default_init_args(CLUSTER_NAME, state_dir.clone())?;
     init.master_ip = Some(MasterIpChoice::Disabled);
     init.policy = InstancePolicy::without_bounds(init.enabled_disk_templates.clone());
@@ -126,28 +157,23 @@ async fn create_cluster(ctx: &mut Context<'_>, state_dir: PathBuf) -> Result<(),
         init.nicparams.mode = Some(NicMode::User);
         init.address = Some(format!("{}:{}", Ipv4Addr::LOCALHOST, find_free_port()?));
     }
-    let created = match machine.init_cluster(init.clone()).await {
+    match machine.init_cluster(init.clone()).await {
         // A machine without a network has no address for other nodes.
         Err(error) if error.kind == MachineErrorKind::WrongInput && init.address.is_none() => {
             init.address = Some(format!("{}:{DEFAULT_PORT}", Ipv4Addr::LOCALHOST));
-            let created = machine.init_cluster(init).await?;
-            ctx.warn("Warning: This machine has no network, so other nodes cannot join yet")?;
-            created
+            machine.init_cluster(init).await?;
+            ctx.warn("Warning: This machine has no network, so other nodes cannot join yet")
         }
-        created => created?,
-    };
-    write_marker(&state_dir, created.cluster).map_err(file_error("write in", &state_dir))?;
-    if !machine.start_daemon(&state_dir).await? {
-        ctx.warn(
-            "Its daemon keeps running. After a reboot, `gantry launch` or `gantry ssh` starts it.",
-        )?;
+        created => Ok(created.map(drop)?),
     }
-    Ok(())
 }
 
-fn write_marker(state_dir: &Path, cluster: ClusterUuid) -> std::io::Result<()> {
-    let marker = Marker { cluster, state_dir: state_dir.canonicalize()? };
-    std::fs::write(state_dir.join(MARKER_FILE), serde_json::to_vec(&marker)?)
+fn prepare_state_dir(state_dir: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(state_dir)?;
+    std::fs::set_permissions(state_dir, std::fs::Permissions::from_mode(0o700))?;
+    let mut marker = std::fs::File::create(state_dir.join(UNFINISHED_FILE))?;
+    marker.write_all(state_dir.canonicalize()?.as_os_str().as_encoded_bytes())?;
+    marker.sync_all()
 }
 
 /// Starts at a port of the user's own, because the daemons of others may not be running now.

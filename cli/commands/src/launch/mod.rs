@@ -2,7 +2,7 @@
 //!
 //! Each step first looks whether it has been done, so a repeated command continues.
 
-mod boot;
+pub(crate) mod boot;
 pub(crate) mod home;
 mod image;
 mod plan;
@@ -21,7 +21,7 @@ use gantry_model::config::cloud_init::{HOST_KEY_SEED, SSH_KEYS, USER_DATA};
 use gantry_model::config::images::Image;
 use gantry_model::config::{Cluster, DiskTemplate, NicMode, OrNone};
 use gantry_model::ids::NetworkUuid;
-use gantry_model::names::{InstanceName, NetworkName, NodeName};
+use gantry_model::names::{InstanceName, NetworkName, NodeName, ProjectName};
 use gantry_model::opcodes::{
     DiskRequest, InstanceCreate, InstanceStartup, IpChoice, NetworkCreate, NicRequest,
 };
@@ -78,11 +78,14 @@ pub(crate) struct Args {
     /// Network of the guest, instead of `default`
     #[arg(long, value_name = "NETWORK")]
     network: Option<NetworkName>,
+    /// Project whose members may use the instance
+    #[arg(long, value_name = "PROJECT")]
+    project: Option<ProjectName>,
     /// Node to run it on; by default the cluster chooses
     #[arg(short, long, value_name = "NODE")]
     node: Option<NodeName>,
     /// How long to wait for ssh after the start, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(long, value_name = "SECONDS", default_value_t = boot::BOOT_TIMEOUT_S)]
     timeout: u32,
 }
 
@@ -145,14 +148,19 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
     let name = &args.instance_name;
     let instance = crate::instance::console::find_instance(ctx, name).await?;
-    let user = boot::await_login(ctx, name, instance, args.timeout).await?;
-    ctx.set_document(json!({"name": name, "uuid": instance, "user": user}));
-    let state_dir =
-        ctx.globals.state_dir.as_ref().map(|dir| format!("--state-dir {} ", dir.display()));
-    ctx.print_line(&format!(
-        "{name} is ready. Log in with: gantry ssh {}{name}",
-        state_dir.unwrap_or_default()
-    ))
+    let login = boot::await_login(ctx, name, instance, args.timeout).await?;
+    ctx.set_document(json!({"name": name, "uuid": instance, "user": login.user}));
+    let mut options = String::new();
+    if let Some(dir) = &ctx.globals.state_dir {
+        options += &format!("--state-dir {} ", dir.display());
+    }
+    if !login.has_succeeded {
+        ctx.warn("Warning: No login with your usual keys succeeded without asking you")?;
+        if let Some(key) = args.ssh_key.first() {
+            options += &format!("-o IdentityFile={} ", key.with_extension("").display());
+        }
+    }
+    ctx.print_line(&format!("{name} is ready. Log in with: gantry ssh {options}{name}"))
 }
 
 /// Reads the user's files first, so that a mistake in one is found before anything is created.
@@ -190,7 +198,7 @@ async fn continue_with(
             format!("instance {name} already exists, and was not launched from this image by you");
         return Err(CommandError::argument(text).hint("choose another name"));
     }
-    ctx.warn(&format!("{name} already exists, and keeps its CPUs, memory, disk and network"))?;
+    ctx.warn(&format!("{name} already exists, and keeps its size, network, keys and user data"))?;
     if existing.oper_state != Some(true) {
         launches.run_job(ctx, InstanceStartup::new(name.clone()), Creation::Other).await?;
     }
@@ -292,6 +300,10 @@ fn build_opcode(
             .then(|| (HOST_KEY_SEED.to_owned(), seed()))
             .into_iter()
             .collect(),
+        settings: args
+            .project
+            .as_ref()
+            .map(|name| [("project".to_owned(), name.to_string())].into()),
         pnode: args.node.clone(),
         name_check: false,
         ip_check: false,

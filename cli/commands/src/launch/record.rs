@@ -65,8 +65,8 @@ pub(super) struct Launches {
     id: Uuid,
     pub(super) images: BTreeSet<ImageUuid>,
     pub(super) networks: BTreeSet<NetworkUuid>,
-    /// The job that the command was waiting for when it ended.
-    pending: Option<(JobId, Creation)>,
+    /// The job that the command was waiting for when it ended. It has no id until it is accepted.
+    pending: Option<(Option<JobId>, Creation)>,
 }
 
 impl Launches {
@@ -117,12 +117,12 @@ impl Launches {
         op: impl Into<OpRequest>,
         creation: Creation,
     ) -> Result<(), CommandError> {
-        // The id must be on disk before a tag depends on it.
+        self.pending = Some((None, creation.clone()));
         self.write()?;
         let job = NewJob { ops: vec![ctx.request(op, &OpOptions::default())] };
         let submitted = ctx.client().await?.submit(vec![job]).await?.pop();
         let job = submitted.ok_or_else(|| CommandError::failure("the job was not accepted"))??;
-        self.pending = Some((job, creation));
+        self.pending = Some((Some(job), creation));
         self.write()?;
         let outcome = self.follow_pending(ctx).await?;
         outcome.map_err(|error| error.hint("when that is fixed, repeat the command to continue"))
@@ -133,11 +133,10 @@ impl Launches {
         &mut self,
         ctx: &mut Context<'_>,
     ) -> Result<(), CommandError> {
-        if let Some((job, _)) = &self.pending {
+        if let Some((Some(job), _)) = &self.pending {
             ctx.warn(&format!("Waiting for job {job}, which an earlier launch has started"))?;
-            let _retried = self.follow_pending(ctx).await?;
         }
-        Ok(())
+        self.follow_pending(ctx).await.map(drop)
     }
 
     /// The outer error means that the job's outcome is unknown, the inner one that it has failed.
@@ -147,14 +146,10 @@ impl Launches {
     ) -> Result<Result<(), CommandError>, CommandError> {
         let Some((job, creation)) = self.pending.clone() else { return Ok(Ok(())) };
         let client = ctx.client().await?;
-        let outcome = match follow_briefly(ctx, &client, job).await {
-            Ok(end) => end.into_result().map(drop),
-            Err(error)
-                if error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity) =>
-            {
-                Err(error)
-            }
-            Err(error) => return Err(error),
+        let outcome = match job {
+            Some(job) => await_job(ctx, job).await?,
+            // If the object exists now, the job was accepted.
+            None => Ok(()),
         };
         match creation {
             Creation::Image(name) if outcome.is_ok() => {
@@ -173,5 +168,20 @@ impl Launches {
         self.pending = None;
         self.write()?;
         Ok(outcome)
+    }
+}
+
+/// Returns the same as [`Launches::follow_pending`]. A job that is no longer known has failed.
+async fn await_job(
+    ctx: &mut Context<'_>,
+    job: JobId,
+) -> Result<Result<(), CommandError>, CommandError> {
+    let client = ctx.client().await?;
+    match follow_briefly(ctx, &client, job).await {
+        Ok(end) => Ok(end.into_result().map(drop)),
+        Err(error) if error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity) => {
+            Ok(Err(error))
+        }
+        Err(error) => Err(error),
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use gantry_framework::confirm::confirm_or_abort;
-use gantry_framework::context::{Context, NODE_FILE};
+use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
 use gantry_framework::options::{OpOptions, SubmitArgs};
@@ -43,15 +43,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 async fn tear_down(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();
     let state_dir = std::path::absolute(&state_dir).map_err(file_error("find", &state_dir))?;
-    let own_cluster = home::find_own_cluster(ctx)?;
-    if home::find_place_for_cluster(ctx).is_some() {
+    if let Some(place) = home::find_place_for_cluster(ctx) {
+        if home::is_unfinished(&place) {
+            ctx.machine.clone().remove_node(&place).await?;
+            return ctx
+                .print_line(&format!("Removed the unfinished cluster in {}", place.display()));
+        }
         return ctx.print_line("There is no cluster, and so nothing to remove.");
     }
-    // A daemon moves its files there when its cluster is destroyed.
-    let has_ended = |cluster: &ClusterUuid| {
-        state_dir.join(format!("left-{cluster}")).exists() && !state_dir.join(NODE_FILE).exists()
-    };
-    if let Some(cluster) = own_cluster.filter(has_ended) {
+    if let Some(cluster) = home::find_destroyed_cluster(&state_dir) {
         let dir = state_dir.display();
         let question = format!("The cluster has been destroyed. Delete {dir} with all its files?");
         if !args.force {
@@ -65,7 +65,7 @@ async fn tear_down(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError
     let mut launches = Launches::read(&Profile::new(ctx, uuid)?)?;
     launches.finish_interrupted_job(ctx).await?;
     let plan = Plan::make(&client, &launches, &state_dir).await?;
-    let is_own = own_cluster == Some(uuid);
+    let is_own = home::is_own_cluster(ctx)?;
     let destroys = is_own && plan.others.is_empty();
 
     let mut lines = plan.lines();

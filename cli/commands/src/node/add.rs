@@ -109,6 +109,10 @@ fn parse_validity(text: &str) -> Result<Millis, ParseError> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    if !ctx.machine.is_root() && crate::launch::home::is_own_cluster(ctx)? {
+        let error = CommandError::argument("a cluster that was launched without root cannot grow");
+        return Err(error.hint("run `gantry launch` as root to get one that can"));
+    }
     let (options, change) = if args.readd {
         build_readd_options(ctx, &args).await?
     } else {

@@ -9,11 +9,17 @@ use std::str::FromStr;
 use gantry_client::View;
 use gantry_framework::context::{CLIENT_CLOSE_TIMEOUT, Context};
 use gantry_framework::error::CommandError;
+use gantry_framework::jobs::follow_briefly;
+use gantry_framework::options::OpOptions;
 use gantry_model::names::{InstanceName, NameError};
+use gantry_model::opcodes::{InstanceStartup, NewJob};
 use gantry_model::query::{InstanceStatus, Resource};
 use serde::Deserialize;
 
 use self::target::{SSH_PORT, Target};
+use crate::instance::console::find_instance;
+use crate::launch::boot::{BOOT_TIMEOUT_S, await_login};
+use crate::launch::home::wake_own_cluster;
 
 /// Log in to an instance with ssh, through the connection to the cluster
 ///
@@ -88,6 +94,15 @@ impl View for StatusView {
     const RESOURCE: Resource = Resource::Instance;
 }
 
+#[derive(Deserialize)]
+struct AdminView {
+    admin_up: bool,
+}
+
+impl View for AdminView {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     if ctx.json() {
         return Err(CommandError::argument("--json cannot be used with ssh"));
@@ -99,7 +114,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if args.stdio {
         return proxy::run(ctx, &instance, args.port).await;
     }
-    crate::launch::home::wake_own_cluster(ctx).await?;
+    if wake_own_cluster(ctx).await? {
+        start_after_reboot(ctx, &instance).await?;
+    }
     let target = Target::find(ctx, &instance, args.port, user.or(args.user)).await?;
     if args.config {
         return ctx.print(&target.config_block());
@@ -111,6 +128,23 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     words.extend(args.command);
     ctx.client().await?.close(CLIENT_CLOSE_TIMEOUT).await;
     Ok(ctx.machine.exec_ssh(words)?)
+}
+
+/// The daemon would start the guest soon, but too late for this login.
+async fn start_after_reboot(
+    ctx: &mut Context<'_>,
+    name: &InstanceName,
+) -> Result<(), CommandError> {
+    let instance = find_instance(ctx, name).await?;
+    let client = ctx.client().await?;
+    if client.get::<AdminView>(name.as_str()).await?.admin_up {
+        let startup = ctx.request(InstanceStartup::new(name.clone()), &OpOptions::default());
+        let job = client.submit(vec![NewJob { ops: vec![startup] }]).await?.pop();
+        let job = job.ok_or_else(|| CommandError::failure("the job was not accepted"))??;
+        follow_briefly(ctx, &client, job).await?.into_result()?;
+        await_login(ctx, name, instance, BOOT_TIMEOUT_S).await?;
+    }
+    Ok(())
 }
 
 async fn print_all(

@@ -67,10 +67,11 @@ impl Target {
 
         let mut options = vec![("ProxyCommand", proxy_command(ctx, &name, port)?)];
         options.extend(user.iter().map(|user| ("User", quote(user))));
-        let digest = Sha256::digest(format!("{instance} {} {port}", login.installation));
-        let alias = format!("gantry-{}", gantry_wire::hex(&digest[..8]));
         // Another port may lead to another server, such as one in a container.
         let host_key = login.host_key.filter(|_| port == SSH_PORT);
+        let digest =
+            Sha256::digest(format!("{instance} {} {port} {host_key:?}", login.installation));
+        let alias = format!("gantry-{}", gantry_wire::hex(&digest[..8]));
         let file = store_host_key(&profile, &alias, host_key.as_deref())?;
         let checking = if host_key.is_some() { "yes" } else { "accept-new" };
         options.extend([

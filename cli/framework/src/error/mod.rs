@@ -276,8 +276,8 @@ fn classify_client_error(error: &ClientError) -> (CommandErrorKind, Vec<String>)
     let hints = |texts: &[&str]| texts.iter().map(|&text| text.to_owned()).collect();
     match error {
         ClientError::NotACluster { .. } => {
-            let create = "create a cluster with `gantry cluster init NAME`, or join one with \
-                          `gantry join TOKEN`";
+            let create = "create a cluster with `gantry launch IMAGE NAME` or `gantry cluster init \
+                          NAME`, or join one with `gantry join TOKEN`";
             let adopt = "to take over a Ganeti cluster, see `gantry adopt --help`";
             let other_state_dir =
                 "to use another state directory, set --state-dir or GANTRY_STATE_DIR";
