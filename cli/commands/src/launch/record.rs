@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_client::Client;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::follow_briefly;
@@ -65,8 +67,8 @@ pub(super) struct Launches {
     id: Uuid,
     pub(super) images: BTreeSet<ImageUuid>,
     pub(super) networks: BTreeSet<NetworkUuid>,
-    /// The job that the command was waiting for when it ended. It has no id until it is accepted.
-    pending: Option<(Option<JobId>, Creation)>,
+    /// The request that the command was submitting or waiting for when it ended.
+    pending: Option<(Uuid, Creation)>,
 }
 
 impl Launches {
@@ -117,14 +119,14 @@ impl Launches {
         op: impl Into<OpRequest>,
         creation: Creation,
     ) -> Result<(), CommandError> {
-        self.pending = Some((None, creation.clone()));
+        let request = Uuid::new_v4();
+        self.pending = Some((request, creation));
         self.write()?;
         let job = NewJob { ops: vec![ctx.request(op, &OpOptions::default())] };
-        let submitted = ctx.client().await?.submit(vec![job]).await?.pop();
+        let submitted = client_for(ctx, request).await?.submit(vec![job]).await?.pop();
         let job = submitted.ok_or_else(|| CommandError::failure("the job was not accepted"))??;
-        self.pending = Some((Some(job), creation));
-        self.write()?;
-        let outcome = self.follow_pending(ctx).await?;
+        let outcome = await_job(ctx, job).await?;
+        self.end_pending(ctx, outcome.is_ok()).await?;
         outcome.map_err(|error| error.hint("when that is fixed, repeat the command to continue"))
     }
 
@@ -133,45 +135,46 @@ impl Launches {
         &mut self,
         ctx: &mut Context<'_>,
     ) -> Result<(), CommandError> {
-        if let Some((Some(job), _)) = &self.pending {
+        let Some((request, _)) = self.pending else { return Ok(()) };
+        let mut has_succeeded = false;
+        if let Some(job) = client_for(ctx, request).await?.find_earlier_submission().await?.pop() {
             ctx.warn(&format!("Waiting for job {job}, which an earlier launch has started"))?;
+            has_succeeded = await_job(ctx, job).await?.is_ok();
         }
-        self.follow_pending(ctx).await.map(drop)
+        self.end_pending(ctx, has_succeeded).await
     }
 
-    /// The outer error means that the job's outcome is unknown, the inner one that it has failed.
-    async fn follow_pending(
+    async fn end_pending(
         &mut self,
         ctx: &mut Context<'_>,
-    ) -> Result<Result<(), CommandError>, CommandError> {
-        let Some((job, creation)) = self.pending.clone() else { return Ok(Ok(())) };
+        has_succeeded: bool,
+    ) -> Result<(), CommandError> {
+        let Some((_, creation)) = self.pending.take() else { return Ok(()) };
         let client = ctx.client().await?;
-        let outcome = match job {
-            Some(job) => await_job(ctx, job).await?,
-            // If the object exists now, the job was accepted.
-            None => Ok(()),
-        };
         match creation {
-            Creation::Image(name) if outcome.is_ok() => {
+            Creation::Image(name) if has_succeeded => {
                 let images = client.query_cluster().await?.cluster.images;
                 self.images.extend(
                     images.iter().filter(|image| image.name == name).map(|image| image.uuid),
                 );
             }
-            Creation::Network(name) if outcome.is_ok() => {
+            Creation::Network(name) if has_succeeded => {
                 let networks: Vec<NetworkView> = client.list(&[]).await?;
                 self.networks
                     .extend(networks.iter().filter(|net| net.name == name).map(|net| net.uuid));
             }
             _ => {}
         }
-        self.pending = None;
-        self.write()?;
-        Ok(outcome)
+        self.write()
     }
 }
 
-/// Returns the same as [`Launches::follow_pending`]. A job that is no longer known has failed.
+/// A client whose next request always has the same id, by which its job can be found later.
+async fn client_for(ctx: &mut Context<'_>, request: Uuid) -> Result<Client, CommandError> {
+    Ok(ctx.client().await?.with_request_ids(Arc::new(move || request)))
+}
+
+/// The outer error means that the job's outcome is unknown, the inner one that it has failed.
 async fn await_job(
     ctx: &mut Context<'_>,
     job: JobId,
