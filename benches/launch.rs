@@ -1,8 +1,8 @@
 //! Measures the time from `gantry launch` with a stored image to the first login, against plain
 //! QEMU with the same image.
 //!
-//! Both guests have one CPU, 1 GiB, a disk of 10 GiB and user-mode networking. The peer gets every
-//! advantage that a script would have: an overlay instead of a copy, and a seed made beforehand.
+//! Both guests have one emulated CPU, 1 GiB, a disk of 10 GiB and user-mode networking. The peer
+//! has a script's advantages: an overlay instead of a copy, and a seed that is made beforehand.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -76,8 +76,9 @@ fn write_seed(dir: &Path) -> anyhow::Result<()> {
 async fn time_plain_qemu(dir: &Path, image: &str) -> anyhow::Result<f64> {
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let machine = format!(
-        "-machine q35,accel=kvm:tcg -cpu max -m 1G -display none -serial null \
-         -device virtio-rng-pci -drive file=disk.qcow2,if=virtio -cdrom seed.iso \
+        "-accel tcg -cpu qemu64 -m 1G -display none -serial null \
+         -device virtio-rng-pci -drive file=disk.qcow2,if=virtio \
+         -drive file=seed.iso,if=virtio,format=raw,readonly=on \
          -nic user,model=virtio-net-pci,hostfwd=tcp:127.0.0.1:{port}-:22"
     );
     let login = format!(
@@ -110,6 +111,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     write_seed(&home.dir)?;
     // This one creates the cluster and stores the image.
     home.time_launch(&image)?;
+    home.run_gantry(&["cluster", "modify", "-H", "kvm:kvm_flag=disabled,cpu_type=qemu64"])?;
 
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
