@@ -112,6 +112,17 @@ fn a_repeated_launch_continues_after_a_reboot() {
 
 #[test]
 #[ignore = "needs QEMU"]
+fn a_new_cluster_leaves_the_address_of_a_stopped_one_free() {
+    let [first, second] = [User::new(), User::new()];
+    first.launch("web1");
+    first.kill_processes();
+    second.launch("web2");
+    first.launch("web1");
+    assert_eq!(first.list_instances(), "web1:running\n");
+}
+
+#[test]
+#[ignore = "needs QEMU"]
 fn teardown_leaves_no_file_and_no_process() {
     let user = User::new();
     user.launch("web1");

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{ErrorKind, Write as _};
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -155,7 +155,7 @@ async fn create_cluster(ctx: &mut Context<'_>, state_dir: PathBuf) -> Result<(),
     init.policy = InstancePolicy::without_bounds(init.enabled_disk_templates.clone());
     if !machine.is_root() {
         init.nicparams.mode = Some(NicMode::User);
-        init.address = Some(format!("{}:{}", Ipv4Addr::LOCALHOST, find_free_port()?));
+        init.address = Some(choose_loopback_address()?.to_string());
     }
     match machine.init_cluster(init.clone()).await {
         // A machine without a network has no address for other nodes.
@@ -176,10 +176,12 @@ fn prepare_state_dir(state_dir: &Path) -> std::io::Result<()> {
     marker.sync_all()
 }
 
-/// Starts at a port of the user's own, because the daemons of others may not be running now.
-fn find_free_port() -> Result<u16, CommandError> {
-    let skipped = nix::unistd::geteuid().as_raw() as usize % USER_PORTS.len();
-    let mut ports = USER_PORTS.cycle().skip(skipped).take(USER_PORTS.len());
-    let free = ports.find(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
+/// A random address in 127.0.0.0/8. A free port of 127.0.0.1 could belong to another cluster whose
+/// daemon is not running now.
+fn choose_loopback_address() -> Result<SocketAddr, CommandError> {
+    let [second, third, fourth, ..] = uuid::Uuid::new_v4().into_bytes();
+    let host = Ipv4Addr::new(127, second, third, fourth.clamp(2, 254));
+    let mut addresses = USER_PORTS.map(|port| SocketAddr::from((host, port)));
+    let free = addresses.find(|address| UdpSocket::bind(address).is_ok());
     free.ok_or_else(|| CommandError::failure("no UDP port is free on the loopback interface"))
 }
