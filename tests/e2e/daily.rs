@@ -109,14 +109,14 @@ fn a_stopped_instance_leaves_a_node_for_its_maintenance_and_comes_back() {
     add_instance(&cluster, 2, "a", "");
     run(&cluster, "instance shutdown a").success();
     let planned = run(&cluster, "node maintain --plan node2");
-    assert!(planned.success().contains("a        node1.t stopped"), "{planned}");
+    assert!(planned.success().contains("a        moves stopped node1.t"), "{planned}");
     let drained = || run(&cluster, "node list --no-headers -o drained node2").success().to_owned();
     assert_eq!(drained(), "N\n");
     run(&cluster, "node maintain -f node2").success();
-    assert_eq!(list_instances(&cluster, "-o pnode,tag/gantry:home"), "node1.t:node2.t");
+    assert_eq!(list_instances(&cluster, "-o pnode"), "node1.t");
     assert_eq!(drained(), "Y\n");
     run(&cluster, "node maintain -f --revert node2").success();
-    assert_eq!(list_instances(&cluster, "-o pnode,admin_state,tags"), "node2.t:down:");
+    assert_eq!(list_instances(&cluster, "-o pnode,admin_state"), "node2.t:down");
     assert_eq!(drained(), "N\n");
 }
 

@@ -17,7 +17,7 @@ fn with_guests(cluster: Cluster) -> Cluster {
 }
 
 fn maintain_args(command: &str) -> [&str; 6] {
-    ["cluster", "maintain", "-f", "--stop-instances", "--", command]
+    ["cluster", "maintain", "-f", "--no-disk-copies", "--", command]
 }
 
 fn assert_restored(cluster: &Cluster) {
@@ -164,4 +164,26 @@ fn maintain_node_health_stops_the_guests_of_an_offline_voter_that_returns() {
         let guests = cluster.gantry_on(2, &["local", "list"]);
         (guests.is_success() && !guests.stdout.contains("running")).then_some(())
     });
+}
+
+#[test]
+fn a_revert_brings_back_what_an_earlier_maintenance_has_displaced() {
+    let cluster = with_guests(Cluster::with_nodes(2));
+    for _ in 0..2 {
+        cluster.run_line("node maintain -f --no-disk-copies node2.t");
+        cluster.run_line("node modify -f --offline yes node2.t");
+        cluster.run_line("node modify -f --offline no node2.t");
+    }
+    cluster.run_line("node maintain -f --revert node2.t");
+    assert_restored(&cluster);
+}
+
+#[test]
+fn a_revert_fails_while_an_instance_cannot_return() {
+    let cluster = with_guests(Cluster::with_nodes(2));
+    cluster.run_line("node maintain -f --stop-instances node2.t");
+    let refused = cluster.gantry(&["node", "maintain", "-f", "--revert", "node2.t"]);
+    assert!(refused.failure(1).contains("have not returned: local"), "{refused}");
+    cluster.run_line("node maintain -f --revert --stop-instances node2.t");
+    assert_restored(&cluster);
 }

@@ -29,6 +29,16 @@ class Maintenance(ClusterTestCase):
         self.assert_fields(self.api.wait_for_job(move), status="success")
         self.assert_fields(self.api.get("/3/nodes/node3.demo"), role="drained", primary_instances=0)
 
+    def test_a_maintenance_moves_local_disks_away_and_back(self):
+        self.create("local", disk_template="fake")
+        [planned] = self.api.get("/3/nodes/node3.demo/maintenance")["items"]
+        self.assert_fields(planned, instance="local", action="moves_live", copies_disks=True, is_obstacle=False)
+        for route, node, displaced in [("maintenance", planned["node"], ["local"]), ("end-maintenance", "node3.demo", [])]:
+            workflow = self.api.change(f"POST /3/nodes/node3.demo/{route}", {})
+            self.await_status(f"/3/workflows/{workflow['id']}", "succeeded")
+            self.assert_fields(self.api.get("/3/instances/local"), node=node, status="running")
+            self.assert_fields(self.api.get("/3/nodes/node3.demo"), displaced_instances=displaced)
+
     def test_a_node_that_answers_is_not_recovered(self):
         self.assert_refused("POST /3/nodes/node3.demo/recover", {"is_powered_off": True}, 409)
 
@@ -124,10 +134,11 @@ class Maintenance(ClusterTestCase):
 class DeadNode(ClusterTestCase):
     def test_the_remedy_restarts_its_instances_elsewhere(self):
         self.api.create("web", "node3.demo")
+        self.api.create_with_disk("local", "node3.demo", disk_template="fake")
         os.kill(self.daemon("node3"), signal.SIGKILL)
         remedies = lambda: [(finding["object"], finding["remedy"]) for finding in self.api.get("/3/health")["findings"]]
         wait_until("the remedy is offered", lambda: ("node3.demo", "recover_node") in remedies())
         [move] = self.api.run_job("POST /3/nodes/node3.demo/recover", {"is_powered_off": True})["follow_ups"]
         self.assert_fields(self.api.wait_for_job(move), status="success")
-        self.assert_fields(self.api.get("/3/nodes/node3.demo"), role="offline", primary_instances=0)
+        self.assert_fields(self.api.get("/3/nodes/node3.demo"), role="offline", primary_instances=1)
         self.assert_fields(self.api.get("/3/instances/web"), status="running")

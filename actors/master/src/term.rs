@@ -99,6 +99,7 @@ impl Master {
             })
             .map_err(StartError::Spawn)?;
         let for_workflows = context.clone();
+        let for_reconcilers = cluster.clone();
         system
             .spawn(workflows_path(), control(), move || {
                 WorkflowActor::new(for_workflows.clone(), cluster.clone())
@@ -108,7 +109,7 @@ impl Master {
             run_failover_hooks(&context, former);
         }
         let shutdown = watch::Sender::new(false);
-        reconcilers::start_all(&context, former, &shutdown);
+        reconcilers::start_all(&context, for_reconcilers, former, &shutdown);
         Ok(Self { system, store, term, context, shutdown })
     }
 

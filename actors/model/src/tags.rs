@@ -15,9 +15,6 @@ pub const TAG_BYTES_MAX: usize = 128;
 /// would let an object, which is copied on every change, exceed half a MiB.
 pub const TAGS_MAX: usize = 4096;
 
-/// The prefix of the tag that names the node to which an instance returns.
-pub const HOME_TAG_PREFIX: &str = "gantry:home:";
-
 /// The characters that a tag may contain besides letters and digits.
 const PUNCTUATION: &[u8] = b".+*/:@-_";
 

@@ -64,6 +64,7 @@ pub(crate) use self::node::check_addresses;
 pub use self::node::{check_join_options, check_readd};
 use self::planned::PlannedUnit;
 pub use self::projects::check_member_request;
+pub use self::steps::departures::choose_failover_targets;
 pub use self::steps::exports::untrusted::find_harmless_private;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
 

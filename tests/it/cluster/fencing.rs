@@ -6,6 +6,7 @@ use std::time::Duration;
 use gantry_engine::state::FENCING_SOURCE;
 use gantry_model::fencing::AbsenceKind;
 use gantry_model::opcodes::{ClusterSetParams, JobStatus, NodeSetParams};
+use gantry_model::query::Resource;
 use gantry_model::verify::Code;
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;
@@ -289,5 +290,61 @@ fn the_last_node_of_a_stopped_cluster_gets_time_to_return() {
         cluster.restart(FIRST).await;
         cluster.restart(SECOND).await;
         assert_not_fenced(&cluster).await;
+    });
+}
+
+#[derive(serde::Deserialize)]
+struct NodeMemory {
+    mfree: u32,
+}
+
+impl gantry_client::View for NodeMemory {
+    const RESOURCE: Resource = Resource::Node;
+}
+
+#[test]
+fn shared_instances_fail_over_to_the_node_with_memory_and_not_to_the_emptiest() {
+    simulate(async {
+        let mut cluster = with_auto_failover(1).await;
+        let client = cluster.client();
+        client.run_ok(ops::remove("web1")).await;
+        let third: NodeMemory =
+            client.get(ops::node_name(THIRD).as_str()).await.expect("it exists");
+        let create = |name, machine, memory_mib: u32| {
+            let mut op = ops::create_diskless(name, machine);
+            op.beparams.minmem = Some(memory_mib);
+            op.beparams.maxmem = Some(memory_mib);
+            op.ignore_ipolicy = true;
+            op
+        };
+        client.run_ok(create("large", THIRD, third.mfree - 256)).await;
+        for name in ["small1", "small2"] {
+            client.run_ok(create(name, FIRST, 128)).await;
+        }
+        client.run_ok(create("victim", SECOND, 512)).await;
+        let first = cluster.node(FIRST);
+        cluster.lose_power(SECOND, None).await;
+        cluster
+            .wait_for_state("it has moved", |state| {
+                state.find_instance("victim").expect("it exists").primary == first
+            })
+            .await;
+        cluster.wait_until_idle().await;
+        assert_eq!(fencing_job_statuses(&cluster), [JobStatus::Success; 2]);
+    });
+}
+
+#[test]
+fn a_guest_that_its_user_has_shut_down_is_not_started_elsewhere() {
+    simulate(async {
+        let mut cluster = with_auto_failover(1).await;
+        let uuid = cluster.client().find_instance_uuid("web1").await.expect("it exists");
+        cluster.guests().user_shutdown(uuid).await.expect("shuts down");
+        cluster
+            .wait_for_state("it is noticed", |state| !state.should_run(&state.instances[&uuid]))
+            .await;
+        cluster.lose_power(SECOND, None).await;
+        tokio::time::sleep(FAILOVER_TIMEOUT).await;
+        assert_eq!(guest_nodes(&cluster).await, [""; 0]);
     });
 }

@@ -70,5 +70,6 @@ pub use self::session::{Login, Right, Session};
 pub use self::time::Time;
 pub use self::usage::{Period, Usage, UsagePoint};
 pub use self::workflows::{
-    Balancing, RollingReboot, Workflow, WorkflowItem, WorkflowKind, WorkflowLogLine, WorkflowStatus,
+    Balancing, Departure, DepartureAction, NodeMaintenance, RollingReboot, StopInstances, Workflow,
+    WorkflowItem, WorkflowKind, WorkflowLogLine, WorkflowStatus,
 };

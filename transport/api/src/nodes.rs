@@ -29,6 +29,8 @@ pub struct Node {
     pub free_disk_mib: Option<u64>,
     pub primary_instances: u32,
     pub secondary_instances: u32,
+    /// The instances that its maintenance has moved away or stopped, until they are back.
+    pub displaced_instances: Vec<String>,
     pub parameters: Parameters,
     pub tags: Vec<String>,
 }
@@ -58,7 +60,7 @@ pub struct NodePatch {
     pub remove_tags: Vec<String>,
 }
 
-/// Drains a node and moves its instances away, each in a job of its own.
+/// Drains a node and moves its instances away for good, each in a job of its own.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Evacuation {
@@ -66,7 +68,8 @@ pub struct Evacuation {
     pub move_replicas: bool,
 }
 
-/// Marks a dead node offline and starts its instances elsewhere, each in a job of its own.
+/// Marks a dead node offline and starts its instances elsewhere, each in a job of its own. The log
+/// lists those that cannot start, with their newest backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Recovery {

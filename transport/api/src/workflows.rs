@@ -46,6 +46,8 @@ pub enum WorkflowKind {
     Balance,
     Squeeze,
     Maintenance,
+    NodeMaintenance,
+    NodeReturn,
     Upgrade,
     Repair,
     PowerOff,
@@ -81,7 +83,56 @@ pub struct Balancing {
 pub struct RollingReboot {
     #[schemars(length(min = 1))]
     pub nodes: Vec<String>,
-    /// Stops the instances with local disks, instead of copying them.
     #[serde(default)]
-    pub stop_local_instances: bool,
+    pub stop_instances: StopInstances,
+    /// Accepts violations of exclusion tags, N+1 and policy ratios, if no better node has room.
+    #[serde(default)]
+    pub ignore_soft_errors: bool,
+}
+
+/// What may be done to move the instances of a node away, or back.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct NodeMaintenance {
+    pub stop_instances: StopInstances,
+    /// Accepts violations of exclusion tags, N+1 and policy ratios, if no better node has room.
+    pub ignore_soft_errors: bool,
+}
+
+/// Which running guests may restart on another node, or stay down during the maintenance:
+/// `if_needed` is for those that cannot move live, and `avoid_copies` adds those with local disks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum StopInstances {
+    #[default]
+    Never,
+    IfNeeded,
+    AvoidCopies,
+}
+
+/// What the maintenance of a node would do to one of its instances.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Departure {
+    pub instance: String,
+    pub action: DepartureAction,
+    /// The node that it moves to.
+    pub node: Option<String>,
+    pub copies_disks: bool,
+    /// Why it is interrupted or stays, and which soft limit it violates.
+    pub remark: Option<String>,
+    /// An estimate from the sizes of its memory and disks.
+    pub duration_ms: u64,
+    /// Whether the maintenance cannot begin, because this guest would keep running on the node.
+    pub is_obstacle: bool,
+}
+
+/// An instance that `restarts` boots on another node. One that `stops` stays on its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DepartureAction {
+    MovesLive,
+    MovesStopped,
+    Restarts,
+    Stops,
+    Stays,
 }

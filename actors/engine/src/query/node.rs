@@ -170,6 +170,17 @@ const CONFIG_COLUMNS: &[Column<Node>] = &[
         "Whether a rolling maintenance or upgrade is working on the node",
         |_, _, node| flag(node.in_maintenance)
     ),
+    column!(
+        "displaced_list",
+        "Displaced",
+        Other,
+        "List of instances that wait for the end of the node's maintenance",
+        |state, _, node| {
+            let instances =
+                node.displaced.iter().filter_map(|guest| state.instances.get(&guest.instance));
+            Cell::Value(instances.map(|instance| instance.name.as_str()).collect())
+        }
+    ),
     column!("vm_capable", "VMCapable", Bool, "Whether node can host instances", |_, _, node| {
         flag(node.vm_capable)
     }),

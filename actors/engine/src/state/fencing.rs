@@ -69,6 +69,9 @@ pub enum FencingEffect {
         node: NodeName,
         /// The jobs, in submission order.
         jobs: Vec<NewJob>,
+        /// The failovers name no targets. The caller chooses them for a first attempt, because that
+        /// is faster. In a retry, each job asks all nodes whether they can run its guest.
+        is_retry: bool,
     },
     /// Fence the node as soon as this lease has expired.
     AwaitExpiry { node: NodeUuid, lease: Lease },
@@ -231,7 +234,7 @@ impl PollResult<'_> {
             job.ops[0].common.depends.insert(0, on_power_off);
         }
         jobs.insert(0, self.power_off_job(node));
-        Some(FencingEffect::Submit { node: node.name.clone(), jobs })
+        Some(FencingEffect::Submit { node: node.name.clone(), jobs, is_retry: false })
     }
 
     /// Plans the failovers of the instances that are still on a fenced node.
@@ -240,7 +243,7 @@ impl PollResult<'_> {
         if fenced.proof == Proof::PoweredOff && node.powered {
             return None;
         }
-        let mut failovers = self.failovers(node);
+        let failovers = self.failovers(node);
         if failovers.is_empty() {
             return None;
         }
@@ -250,17 +253,11 @@ impl PollResult<'_> {
             return Some(failure);
         }
         let is_retry = fenced.proof == Proof::PoweredOff || !earlier.is_empty();
-        if is_retry {
-            // The target may have lacked memory. The allocator is slower, but knows that.
-            for failover in &mut failovers {
-                failover.target_node = None;
-            }
-        }
         let mut jobs = self.failover_jobs(node, failovers);
         if !is_retry {
             jobs.extend(self.refill_pool_job(node));
         }
-        Some(FencingEffect::Submit { node: node.name.clone(), jobs })
+        Some(FencingEffect::Submit { node: node.name.clone(), jobs, is_retry })
     }
 
     /// The fencing jobs for a node, oldest first. `None` while one of them is unfinished.
@@ -339,18 +336,17 @@ impl PollResult<'_> {
 
     /// Builds a failover for each instance that should run on the node and can run elsewhere.
     fn failovers(&self, node: &Node) -> Vec<InstanceFailover> {
-        let mut n_primaries = BTreeMap::new();
+        let can_take =
+            |other: &Node| self.can_host(other.uuid) && !other.drained && other.group == node.group;
+        let has_target = self.state.nodes.values().any(|other| can_take(other));
         let failover = |instance: &Instance| {
-            let target_node = match instance.secondary {
-                Some(other) => self.can_host(other).then_some(None)?,
-                None => Some(self.pick_target(node, &mut n_primaries)?),
-            };
-            Some(InstanceFailover {
+            let can_move = instance.secondary.map_or(has_target, |other| self.can_host(other));
+            can_move.then(|| InstanceFailover {
                 instance_name: instance.name.clone(),
                 shutdown_timeout: SHUTDOWN_TIMEOUT,
                 ignore_consistency: false,
                 unattended: true,
-                target_node,
+                target_node: None,
                 iallocator: None,
                 // The instance was already running, so a changed policy must not keep it down.
                 ignore_ipolicy: true,
@@ -367,28 +363,6 @@ impl PollResult<'_> {
             !node.offline && node.vm_capable && stays
         };
         is_reachable && self.state.nodes.get(&node).is_some_and(|node| is_usable(node))
-    }
-
-    /// Picks the target for an instance that could run on any node: the node in the same group
-    /// with the fewest instances, according to `n_primaries`. That map is filled at its first use.
-    fn pick_target(
-        &self,
-        failed: &Node,
-        n_primaries: &mut BTreeMap<NodeUuid, usize>,
-    ) -> Option<NodeName> {
-        let can_take = |node: &&std::sync::Arc<Node>| {
-            self.can_host(node.uuid) && !node.drained && node.group == failed.group
-        };
-        if n_primaries.is_empty() {
-            for instance in self.state.instances.values() {
-                *n_primaries.entry(instance.primary).or_default() += 1;
-            }
-        }
-        let n_instances = |node: NodeUuid| n_primaries.get(&node).copied().unwrap_or_default();
-        let nodes = self.state.nodes.values().filter(can_take);
-        let target = nodes.min_by_key(|node| (n_instances(node.uuid), node.name.clone()))?;
-        *n_primaries.entry(target.uuid).or_default() += 1;
-        Some(target.name.clone())
     }
 }
 

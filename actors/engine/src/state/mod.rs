@@ -107,7 +107,7 @@ pub use task_problems::{TaskProblem, TaskSubject, TaskTrouble};
 pub use task_records::REPAIR_SOURCE;
 pub use transitions::TRANSITIONS_MAX;
 pub use trust::SECRETS_MAX;
-pub(crate) use watcher::is_busy;
+pub use watcher::is_busy;
 pub use watcher::{ATTEMPTS_MAX, WATCHER_SOURCE, Watcher, WatcherEffect};
 pub use workflows::{
     FINISHED_WORKFLOWS_MAX, StepJob, WORKFLOW_SOURCE, WorkflowChange, WorkflowStep, WorkflowStop,

@@ -1,13 +1,14 @@
 //! Records guest state changes from the reports of nodes.
 //!
-//! Logical units do not base decisions on these records. They ask the node while they hold their
-//! locks.
+//! Logical units ask the node whether a guest runs, while they hold their locks. From these records
+//! they only learn that its user has shut it down, which the node forgets.
 
 use std::sync::Arc;
 
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
+use gantry_model::params::ParamRef;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::transitions::{GuestHistory, GuestObservation, Transition, TransitionCause};
 use gantry_model::units::Timestamp;
@@ -19,6 +20,31 @@ use super::{ClusterState, EmittedRecord, HistoryEvent};
 pub const TRANSITIONS_MAX: usize = 1_000;
 
 impl ClusterState {
+    /// Whether the instance is marked up, and its user has not shut it down from inside.
+    #[must_use]
+    pub fn should_run(&self, instance: &Instance) -> bool {
+        instance.admin_state == AdminState::Up && !self.was_shut_down_inside(instance)
+    }
+
+    /// Whether a shutdown from inside the guest is allowed. It needs `user_shutdown` on the
+    /// cluster, and on the instance too if its hypervisor has that parameter.
+    pub(crate) fn allows_user_shutdown(&self, instance: &Instance) -> bool {
+        self.cluster.as_ref().is_none_or(|cluster| {
+            let params = || cluster.hvparams_of(instance);
+            cluster.settings.user_shutdown
+                && params().get("user_shutdown") != Some(ParamRef::Flag(false))
+        })
+    }
+
+    /// Whether the last recorded event of the current run is a shutdown from inside the guest. The
+    /// node no longer reports such a guest after its daemon restarts.
+    pub(crate) fn was_shut_down_inside(&self, instance: &Instance) -> bool {
+        let has_shut_down = self.last_transition(instance.uuid).is_some_and(|last| {
+            last.state == Some(GuestState::Shutdown) && last.epoch == instance.run_epoch
+        });
+        has_shut_down && self.allows_user_shutdown(instance)
+    }
+
     /// The transition that a report implies; `None` if nothing has changed, or if the report does
     /// not come from the primary node of a known instance.
     #[must_use]

@@ -221,7 +221,8 @@ impl ClusterState {
 }
 
 /// Whether an unfinished job refers to the instance.
-pub(crate) fn is_busy(state: &ClusterState, instance: &Instance) -> bool {
+#[must_use]
+pub fn is_busy(state: &ClusterState, instance: &Instance) -> bool {
     busy_instances(state).contains(&instance.name)
 }
 

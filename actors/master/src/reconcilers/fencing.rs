@@ -13,14 +13,17 @@ use gantry_model::messages::{Ping, PingOthers, SubmitJobs, cluster_path};
 use gantry_model::names::{NodeName, join_names};
 use gantry_model::opcodes::NewJob;
 use gantry_model::rpc::calls::node_path;
+use gantry_runtime::LocalRef;
 use gantry_wire::{BootId, RequestId};
 
 use super::Reconciler;
+use crate::cluster::ClusterActor;
 use crate::context::{COMMIT_TIMEOUT, MasterContext};
 use crate::leases;
 
 pub(super) struct FencingReconciler {
     context: MasterContext,
+    cluster: LocalRef<ClusterActor>,
     fencing: Fencing,
     /// The effects of the previous round, which are not repeated.
     previous_effects: Vec<FencingEffect>,
@@ -35,8 +38,8 @@ impl Reconciler for FencingReconciler {
 }
 
 impl FencingReconciler {
-    pub(super) fn new(context: MasterContext) -> Self {
-        Self { context, fencing: Fencing::default(), previous_effects: Vec::new() }
+    pub(super) fn new(context: MasterContext, cluster: LocalRef<ClusterActor>) -> Self {
+        Self { context, cluster, fencing: Fencing::default(), previous_effects: Vec::new() }
     }
 
     async fn poll(&mut self) {
@@ -106,7 +109,13 @@ impl FencingReconciler {
 
     async fn execute(&self, effect: &FencingEffect) {
         match effect {
-            FencingEffect::Submit { node, jobs } => self.submit(node, jobs.clone()).await,
+            FencingEffect::Submit { node, jobs, is_retry } => {
+                let mut jobs = jobs.clone();
+                if !is_retry {
+                    self.choose_targets(&mut jobs).await;
+                }
+                self.submit(node, jobs).await;
+            }
             FencingEffect::AwaitExpiry { node, lease } => {
                 self.context.leases.expire_if_due(*node, *lease);
             }
@@ -128,6 +137,13 @@ impl FencingReconciler {
                 );
             }
         }
+    }
+
+    /// A failover that gets no target here chooses one when it runs.
+    async fn choose_targets(&self, jobs: &mut [NewJob]) {
+        let Some(observed) = ClusterActor::read_observed(&self.cluster).await else { return };
+        let silent = self.fencing.silent_nodes();
+        gantry_ops::choose_failover_targets(&self.context.state(), &observed, &silent, jobs);
     }
 
     async fn submit(&self, node: &NodeName, jobs: Vec<NewJob>) {

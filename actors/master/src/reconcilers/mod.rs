@@ -16,8 +16,10 @@ mod node_health;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::Reconciled;
+use gantry_runtime::LocalRef;
 use tokio::sync::watch;
 
+use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
 
 /// Work that is repeated for as long as this node is the master.
@@ -35,12 +37,13 @@ trait Reconciler: Send + 'static {
 /// Starts all reconcilers. They stop when `shutdown` becomes true. `former` is the previous master.
 pub(crate) fn start_all(
     context: &MasterContext,
+    cluster: LocalRef<ClusterActor>,
     former: Option<NodeUuid>,
     shutdown: &watch::Sender<bool>,
 ) {
     start(context, shutdown, master_ip::MasterIpReconciler { context: context.clone(), former });
     start(context, shutdown, membership::MembershipReconciler::new(context.clone()));
-    start(context, shutdown, fencing::FencingReconciler::new(context.clone()));
+    start(context, shutdown, fencing::FencingReconciler::new(context.clone(), cluster));
     start(context, shutdown, controllers::ControllerChecker::new(context.clone()));
     start(context, shutdown, archive::Archiver(context.clone()));
     start(context, shutdown, node_health::NodeHealthReconciler(context.clone()));

@@ -122,11 +122,8 @@ impl Driver {
     }
 
     async fn gather_input(&self, answer: Option<Answer>) -> Result<StepInput, Fault> {
-        let (send, receive) = tokio::sync::oneshot::channel();
-        // If the actor is gone, the sender is dropped and receiving fails.
-        let _sent = self.cluster.act(move |actor, _| drop(send.send(actor.observed_state())));
-        let gone = |_| Fault::new(FaultCode::NotStarted, "the master is busy or has changed");
-        let observed = receive.await.map_err(gone)?;
+        let gone = || Fault::new(FaultCode::NotStarted, "the master is busy or has changed");
+        let observed = ClusterActor::read_observed(&self.cluster).await.ok_or_else(gone)?;
         let state = self.context.verified_state()?;
         Ok(StepInput {
             members: membership_status(&self.context, &state),

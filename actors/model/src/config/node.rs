@@ -11,6 +11,7 @@ use crate::ids::{GroupUuid, NodeUuid, Serial};
 use crate::names::NodeName;
 use crate::params::{InheritedError, InheritedOverrides, PARAMETER_DEFAULT};
 use crate::units::Timestamp;
+use crate::workflows::DisplacedGuest;
 
 /// A node as configured.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -31,6 +32,9 @@ pub struct Node {
     /// A rolling maintenance is working on the node, which gets no new instances meanwhile.
     /// Draining it instead would demote it from master candidate, which replaces the cluster key.
     pub in_maintenance: bool,
+    /// The instances that `gantry node maintain` has moved away or stopped, until they are back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub displaced: Vec<DisplacedGuest>,
     /// May become a candidate.
     pub master_capable: bool,
     /// May run instances.
@@ -86,6 +90,7 @@ impl Node {
             offline: false,
             drained: false,
             in_maintenance: false,
+            displaced: Vec::new(),
             master_capable: true,
             vm_capable: true,
             ctime: now,

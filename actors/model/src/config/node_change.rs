@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeOverrides;
 use super::node::{Node, ResourceStates};
+use crate::workflows::DisplacedGuest;
 
 /// The role of a node. At most one of the node's three role flags is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -59,6 +60,8 @@ pub struct NodeChange {
     pub powered: Option<bool>,
     /// Whether a rolling maintenance is working on it.
     pub in_maintenance: Option<bool>,
+    /// Replaces the list of displaced instances.
+    pub displaced: Option<Vec<DisplacedGuest>>,
     /// The new CPU level. A node that is added again may have other processors.
     pub cpu_level: Option<u8>,
 }
@@ -99,6 +102,9 @@ impl NodeChange {
         node.cpu_level = self.cpu_level.unwrap_or(node.cpu_level);
         if let Some(role) = self.role {
             node.set_role(role);
+        }
+        if let Some(displaced) = &self.displaced {
+            node.displaced.clone_from(displaced);
         }
         if let Some(address) = &self.address {
             node.address.clone_from(address);

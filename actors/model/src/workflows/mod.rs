@@ -1,15 +1,21 @@
 //! Workflows: operations of many jobs, which the master drives and records in the log.
 
+mod departures;
 mod handover;
 mod moves;
+mod node_maintenance;
 mod power;
 mod record;
 mod repair;
 mod rolling;
 mod spec;
 
+pub use departures::{
+    Departure, DepartureRules, DisplacedGuest, GuestMove, MoveMethod, PlannedDeparture, StopPolicy,
+};
 pub use handover::HandoverProgress;
 pub use moves::{MovePlan, MoveProgress, MoveStage, PlannedMove};
+pub use node_maintenance::{MaintenanceDirection, NodeMaintenanceProgress, NodeMaintenanceSpec};
 pub use power::{PowerDirection, PowerPreview, PowerProgress, PowerSpec, PowerStage};
 pub use record::{
     AbortMode, JobDefaults, JobOutcome, LoggedJob, WorkflowControl, WorkflowEvent, WorkflowJob,
@@ -17,7 +23,6 @@ pub use record::{
 };
 pub use repair::{RepairPreview, RepairProgress, RepairSpec, RepairStage, RepairState, TagChange};
 pub use rolling::{
-    DisplacedGuest, GuestPolicy, RollingPhase, RollingPreview, RollingProgress, RollingSpec,
-    RollingStep, RoundNode,
+    RollingPhase, RollingPreview, RollingProgress, RollingSpec, RollingStep, RoundNode,
 };
 pub use spec::{WorkflowKind, WorkflowPreview, WorkflowProgress, WorkflowSpec};

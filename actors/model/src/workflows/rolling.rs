@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::ids::InstanceUuid;
-use crate::names::{InstanceName, NodeName};
+use super::{DepartureRules, DisplacedGuest, PlannedDeparture};
+use crate::names::NodeName;
 use crate::units::{Millis, Timestamp};
 use crate::verify::Code;
 
@@ -17,7 +17,8 @@ pub struct RollingSpec {
     pub last_node: Option<NodeName>,
     /// The steps on each node, in order. There is one command line for each.
     pub steps: Vec<RollingStep>,
-    pub guests: GuestPolicy,
+    /// How guests leave a node while it is being worked on; `None` if they stay.
+    pub guests: Option<DepartureRules>,
     /// The maximum number of nodes per round; at least 1.
     pub n_parallel: usize,
     /// The timeout of each step.
@@ -77,18 +78,6 @@ impl RollingStep {
     }
 }
 
-/// What happens to the guests of a node while it is being worked on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum GuestPolicy {
-    Stay,
-    /// They migrate. Those with local disks move with their disks while they run.
-    Migrate,
-    /// Those that cannot migrate without copying disks are shut down, and started again afterwards.
-    MigrateOrStop,
-}
-
 /// How far a rolling workflow has got.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -141,25 +130,13 @@ pub struct RoundNode {
     pub run: Option<Uuid>,
 }
 
-/// A guest that has been told to leave its node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct DisplacedGuest {
-    pub instance: InstanceUuid,
-    pub home: NodeName,
-    /// Whether it is shut down instead of moved.
-    pub is_stopped: bool,
-}
-
 /// What a rolling workflow would do if nothing changed in the meantime.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollingPreview {
     /// The names of the nodes of each round.
     pub rounds: Vec<Vec<String>>,
-    /// The instances whose disks would be copied to another node and back.
-    pub moved: Vec<InstanceName>,
-    /// The instances that would be shut down.
-    pub stopped: Vec<InstanceName>,
+    /// How each running guest would leave its node.
+    pub departures: Vec<PlannedDeparture>,
 }
 
 #[cfg(test)]

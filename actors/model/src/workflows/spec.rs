@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::handover::HandoverProgress;
 use super::{
-    MovePlan, MoveProgress, PowerDirection, PowerPreview, PowerProgress, PowerSpec, RepairPreview,
+    MaintenanceDirection, MovePlan, MoveProgress, NodeMaintenanceProgress, NodeMaintenanceSpec,
+    PlannedDeparture, PowerDirection, PowerPreview, PowerProgress, PowerSpec, RepairPreview,
     RepairProgress, RepairSpec, RollingPreview, RollingProgress, RollingSpec, RollingStep,
 };
 use crate::config::adoption::GuestOwner;
@@ -16,6 +17,7 @@ use crate::config::adoption::GuestOwner;
 pub enum WorkflowSpec {
     Moves(MovePlan),
     Rolling(RollingSpec),
+    NodeMaintenance(NodeMaintenanceSpec),
     Repair(RepairSpec),
     Power(PowerSpec),
     /// Gives all instances to this owner.
@@ -33,6 +35,10 @@ impl WorkflowSpec {
                 WorkflowKind::Upgrade
             }
             Self::Rolling(_) => WorkflowKind::Maintenance,
+            Self::NodeMaintenance(spec) => match spec.direction {
+                MaintenanceDirection::Leave => WorkflowKind::NodeMaintenance,
+                MaintenanceDirection::Return => WorkflowKind::NodeReturn,
+            },
             Self::Repair(_) => WorkflowKind::Repair,
             Self::Power(spec) if spec.direction == PowerDirection::Off => WorkflowKind::PowerOff,
             Self::Power(_) => WorkflowKind::PowerOn,
@@ -50,6 +56,9 @@ impl WorkflowSpec {
                 pending: spec.nodes.clone(),
                 ..RollingProgress::default()
             }),
+            Self::NodeMaintenance(_) => {
+                WorkflowProgress::NodeMaintenance(NodeMaintenanceProgress::New)
+            }
             Self::Repair(_) => WorkflowProgress::Repair(RepairProgress::default()),
             Self::Power(_) => WorkflowProgress::Power(PowerProgress::default()),
             Self::Handover(_) => WorkflowProgress::Handover(HandoverProgress::default()),
@@ -77,6 +86,11 @@ impl WorkflowSpec {
             (Self::Handover(_), _) | (_, Self::Handover(_)) => true,
             // A maintenance may send guests to any node, and relies on all others being up.
             (Self::Rolling(_), _) | (_, Self::Rolling(_) | Self::Power(_)) => true,
+            (Self::NodeMaintenance(ours), Self::NodeMaintenance(theirs)) => {
+                ours.node == theirs.node
+            }
+            (Self::NodeMaintenance(spec), Self::Moves(plan))
+            | (Self::Moves(plan), Self::NodeMaintenance(spec)) => plan.nodes().contains(&spec.node),
         }
     }
 }
@@ -88,6 +102,7 @@ impl WorkflowSpec {
 pub enum WorkflowProgress {
     Moves(MoveProgress),
     Rolling(RollingProgress),
+    NodeMaintenance(NodeMaintenanceProgress),
     Repair(RepairProgress),
     Power(PowerProgress),
     Handover(HandoverProgress),
@@ -111,6 +126,7 @@ impl WorkflowProgress {
                 }
                 text
             }
+            Self::NodeMaintenance(progress) => progress.describe().to_owned(),
             Self::Repair(progress) => format!("{} instance(s) not healthy", progress.states.len()),
             Self::Power(progress) => format!("{} machine(s) switched", progress.switched.len()),
             Self::Handover(progress) => format!("{} instance(s) handed over", progress.n_done),
@@ -125,6 +141,7 @@ pub enum WorkflowPreview {
     /// A plan of moves is its own preview.
     Moves,
     Rolling(RollingPreview),
+    NodeMaintenance(Vec<PlannedDeparture>),
     Repair(RepairPreview),
     Power(PowerPreview),
     /// The instances that would be handed over.
@@ -141,6 +158,10 @@ pub enum WorkflowKind {
     Squeeze,
     /// `gnt-cluster maintain`.
     Maintenance,
+    /// `gnt-node maintain`.
+    NodeMaintenance,
+    /// `gnt-node maintain --revert`.
+    NodeReturn,
     /// `gnt-cluster upgrade`.
     Upgrade,
     /// `harep`.
@@ -163,6 +184,8 @@ impl WorkflowKind {
             Self::Balance => "balance",
             Self::Squeeze => "squeeze",
             Self::Maintenance => "maintenance",
+            Self::NodeMaintenance => "node-maintenance",
+            Self::NodeReturn => "node-return",
             Self::Upgrade => "upgrade",
             Self::Repair => "repair",
             Self::PowerOff => "power-off",

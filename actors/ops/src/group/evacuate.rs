@@ -56,7 +56,7 @@ impl LogicalUnit for GroupEvacuate {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
         let iallocator = self.iallocator.as_ref();
         let request = evacuation_request(self, state)?;
-        let mut plan = evacuation::plan(iallocator, state, facts, request, self.force_failover)?;
+        let mut plan = evacuation::plan(iallocator, state, facts, &request, self.force_failover)?;
         let later = plan.jobs.iter_mut().skip(1).filter(|_| self.sequential);
         for op in later.flat_map(|job| &mut job.ops) {
             op.common.depends.push(Dependency { job: JobId(0), states: Vec::new(), back: Some(1) });

@@ -55,7 +55,7 @@ impl LogicalUnit for InstanceChangeGroup {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
         let request = evacuation_request(self, state)?;
-        let plan = evacuation::plan(self.iallocator.as_ref(), state, facts, request, false)?;
+        let plan = evacuation::plan(self.iallocator.as_ref(), state, facts, &request, false)?;
         Ok(plan.with_early_release(self.early_release))
     }
 

@@ -13,8 +13,8 @@ mod switchover;
 use gantry_engine::guests::{self, MigrationBlocker};
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
 use gantry_model::config::running::GuestSettings;
-use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
@@ -217,7 +217,7 @@ fn failover_reason(
     facts: &Facts,
 ) -> Result<Option<&'static str>, Fault> {
     let cluster = guest::cluster(state)?;
-    if instance.admin_state != AdminState::Up && op.allow_failover {
+    if !state.should_run(instance) && op.allow_failover {
         let reason = "Instance is marked down or offline, fallback allowed, switching to failover";
         return Ok(Some(reason));
     }

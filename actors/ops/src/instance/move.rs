@@ -29,6 +29,7 @@ use crate::steps::links::RequiredSpace;
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::mirror::{check_usable, discard_step};
 use crate::steps::policy::check_new_group;
+use crate::steps::relocation::keep_down_delta;
 use crate::steps::transfer::Transfer;
 use crate::steps::wipe::wipe_padding_steps;
 use crate::steps::{cdrom, disk_sizes, guest};
@@ -41,6 +42,8 @@ use crate::{
 pub struct Plan {
     old: Instance,
     new: Instance,
+    /// Whether the guest runs afterwards.
+    is_up: bool,
     source: Node,
     target: Node,
     spec: GuestSpec,
@@ -152,7 +155,7 @@ impl LogicalUnit for InstanceMove {
             Vec::from_iter(check_new_group(state, source, target, old, self.ignore_ipolicy)?);
         let mut balloon = None;
         // A live move checks the guest as it runs instead.
-        let restarts = old.admin_state == AdminState::Up && !self.live;
+        let restarts = state.should_run(old) && !self.live;
         if restarts {
             let minmem = memory::min_memory(state, old);
             balloon = guest::check_can_run(
@@ -187,6 +190,7 @@ impl LogicalUnit for InstanceMove {
         Ok(Plan {
             migration: self.live.then(live).transpose()?.map(Box::new),
             old: old.clone(),
+            is_up: restarts || self.live,
             new,
             source: source.clone(),
             target: target.clone(),
@@ -235,7 +239,7 @@ impl LogicalUnit for InstanceMove {
         }
         let originals = old.volumes(source.uuid).into_iter();
         steps.extend(originals.map(|disk| discard_step("the original of disk", source.uuid, disk)));
-        if old.admin_state == AdminState::Up && migration.is_none() {
+        if plan.is_up && migration.is_none() {
             let message = format!("* starting the instance on node {}", target.name);
             steps.push(guest::start_step(spec, target, false).with_message(message));
         }
@@ -244,7 +248,7 @@ impl LogicalUnit for InstanceMove {
 }
 
 /// Returns the step that assigns the new node and the new disks to the instance atomically.
-fn assign_step(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
+fn assign_step(Plan { old, new, is_up, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
     let new = &disk_sizes::with_allocated_sizes(new, done);
     let primary = target.uuid;
     let epoch = spec.epoch;
@@ -254,7 +258,8 @@ fn assign_step(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) 
     ];
     let delta =
         |(expected, change)| ConfigDelta::InstanceChange { instance: old.uuid, expected, change };
-    let action = StepAction::Config(changes.map(delta).to_vec());
+    let deltas = changes.map(delta).into_iter().chain(keep_down_delta(old, *is_up));
+    let action = StepAction::Config(deltas.collect());
     Step::new(format!("assign the instance to node {}", target.name), action).settles()
 }
 

@@ -24,14 +24,17 @@ fn evacuation_request<'a>(
     op: &NodeEvacuate,
     state: &'a ClusterState,
 ) -> Result<Evacuation<'a>, Fault> {
-    let node = find(state, &op.node_name)?.uuid;
+    let node = find(state, &op.node_name)?;
+    // As in Ganeti, whose scripts drain a node in order to force its instances away.
+    let ignore_ratios = op.ignore_soft_errors || node.drained;
+    let node = node.uuid;
     let (mode, node_of): (_, fn(&Instance) -> Option<NodeUuid>) = match op.mode {
         EvacuationMode::SecondaryOnly => (op.mode, |instance| instance.secondary),
         _ => (EvacuationMode::PrimaryOnly, |instance| Some(instance.primary)),
     };
     let all_instances = state.instances.values().map(AsRef::as_ref);
     let instances = all_instances.filter(|instance| node_of(instance) == Some(node)).collect();
-    Ok(Evacuation { instances, mode, groups: None, ignore_ratios: op.ignore_soft_errors })
+    Ok(Evacuation { instances, mode, groups: None, ignore_ratios })
 }
 
 /// Plans moving all secondary replicas to the node `target`.
@@ -117,7 +120,7 @@ impl LogicalUnit for NodeEvacuate {
         let leaving = evacuation_request(self, state)?;
         let mut plan = match &self.remote_node {
             Some(target) => plan_to_node(state, leaving, target)?,
-            None => evacuation::plan(self.iallocator.as_ref(), state, facts, leaving, false)?,
+            None => evacuation::plan(self.iallocator.as_ref(), state, facts, &leaving, false)?,
         };
         if self.mode == EvacuationMode::All {
             add_secondary_evacuation(self, state, &mut plan)?;

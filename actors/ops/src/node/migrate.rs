@@ -4,17 +4,28 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::AdminState;
+use gantry_model::config::Instance;
 use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{InstanceMigrate, NodeMigrate, SubmittedJobs};
-use gantry_model::rpc::facts::Facts;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::workflows::{Departure, DepartureRules};
 
 use super::find;
-use crate::steps::allocator::check_iallocator;
+use crate::steps::allocator::{check_iallocator, node_queries};
+use crate::steps::departures::{Planner, Reports, sort_for_planning};
 use crate::steps::evacuation;
 use crate::steps::follow_ups::FollowUps;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
+
+fn instances_on(state: &ClusterState, node: NodeUuid) -> Vec<&Instance> {
+    let by_name = state.instance_names.values().filter_map(|id| state.instances.get(id));
+    let mut instances: Vec<&Instance> =
+        by_name.filter(|instance| instance.primary == node).map(AsRef::as_ref).collect();
+    sort_for_planning(state, &mut instances);
+    instances
+}
 
 impl LogicalUnit for NodeMigrate {
     type Plan = FollowUps;
@@ -29,14 +40,39 @@ impl LogicalUnit for NodeMigrate {
         Ok(one_stage(evacuation::node_locks(std::iter::once(node))))
     }
 
-    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<FollowUps, Fault> {
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instances = instances_on(state, find(state, &self.node_name)?.uuid);
+        let mut queries = node_queries(None, state)?;
+        queries.extend(evacuation::guest_queries(state, &instances));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
         let node = find(state, &self.node_name)?.uuid;
         if let Some(name) = &self.target_node {
             find(state, name)?;
         }
+        // Ganeti's migrations know no soft limits.
+        let rules = DepartureRules { ignore_soft_errors: true, ..DepartureRules::default() };
+        let mut planner = Planner::new(state, Reports::Asked(facts), rules, &[node])?;
         let mut plan = FollowUps::default();
-        let by_name = state.instance_names.values().filter_map(|id| state.instances.get(id));
-        for instance in by_name.filter(|instance| instance.primary == node) {
+        for instance in instances_on(state, node) {
+            let departure = match self.target_node.as_ref().filter(|_| instance.secondary.is_none())
+            {
+                Some(target) => planner.plan_to_node(instance, target),
+                None => planner.plan(instance),
+            };
+            match departure {
+                Departure::Moves(planned) if planned.copies_disks => {
+                    evacuation::add_move(&mut plan, state, instance, &planned);
+                    continue;
+                }
+                Departure::Moves(_) => {}
+                // It still gets a job, because clients only notice the failures of jobs.
+                Departure::Stops { reason } | Departure::Stays { reason } => {
+                    plan.lines.push(evacuation::stays_line(instance, &reason));
+                }
+            }
             // A mirrored instance can only go to its secondary node.
             let can_go_anywhere = instance.disk_template.is_reachable_everywhere();
             plan.add(InstanceMigrate {
@@ -46,7 +82,7 @@ impl LogicalUnit for NodeMigrate {
                 iallocator: self.iallocator.clone().filter(|_| can_go_anywhere),
                 ignore_ipolicy: self.ignore_ipolicy,
                 allow_runtime_changes: self.allow_runtime_changes,
-                allow_failover: instance.admin_state != AdminState::Up,
+                allow_failover: !state.should_run(instance),
                 ..InstanceMigrate::new(instance.name.clone())
             });
         }

@@ -288,6 +288,7 @@ fn requested_change(case: &ChangeRequest<'_>, role: NodeRole) -> Result<NodeChan
         address: op.address.clone(),
         cpu_level: None,
         in_maintenance: None,
+        displaced: None,
         master_capable: op.master_capable,
         vm_capable: op.vm_capable,
         secondary_ip: op.secondary_ip,

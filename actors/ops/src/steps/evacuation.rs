@@ -1,24 +1,21 @@
 //! Plans the jobs that move instances, for node evacuation, group evacuation and change of group.
 //!
-//! An allocator places all instances together, and each instance gets its own job. Nothing is
-//! submitted unless every instance can be placed. A running guest is migrated; it is only restarted
-//! on request or if its node is offline.
+//! Each instance gets its own job, as [`departures`] plans it. As in Ganeti, nothing is submitted
+//! unless every instance can move, except from a dead node: there, all that can start do.
 
-use gantry_engine::guests::{MigrationBlocker, find_migration_blocker};
 use gantry_engine::state::ClusterState;
-use gantry_model::config::disks::Reach;
-use gantry_model::config::{AdminState, Instance};
+use gantry_model::config::Instance;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{GroupName, NodeName};
-use gantry_model::opcodes::{
-    InstanceFailover, InstanceMigrate, InstanceReplaceDisks, NewJob, OpCode, SHUTDOWN_TIMEOUT,
-};
-use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
+use gantry_model::opcodes::{EvacuationMode, InstanceReplaceDisks, NewJob, OpCode};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::workflows::{Departure, DepartureRules, GuestMove, MoveMethod, StopPolicy};
 
+use super::departures::{self, Planner, Reports, has_local_disks, sort_for_planning};
 use super::follow_ups::FollowUps;
-use super::{cdrom, guest};
+use super::guest;
 use crate::steps::allocator;
 use crate::steps::allocator::{AllocationRequest, Evacuation, RequestKind, allocable_nodes};
 use crate::{format_names, wrong_input};
@@ -80,6 +77,31 @@ fn build_request<'a>(
     })
 }
 
+/// The part of an evacuation that needs a whole allocation request: external allocators, replicas
+/// and other groups. No allocator places an instance with local disks.
+fn part_for_allocator<'a>(
+    iallocator: Option<&String>,
+    state: &ClusterState,
+    mut evacuation: Evacuation<'a>,
+) -> Option<Evacuation<'a>> {
+    let is_needed =
+        evacuation.mode != EvacuationMode::PrimaryOnly || allocator::is_external(iallocator, state);
+    evacuation.instances.retain(|instance| !has_local_disks(instance));
+    (is_needed && !evacuation.instances.is_empty()).then_some(evacuation)
+}
+
+/// The queries that tell whether these guests can move while they run.
+pub(crate) fn guest_queries(
+    state: &ClusterState,
+    instances: &[&Instance],
+) -> Vec<(NodeUuid, FactQuery)> {
+    let may_run = |instance: &&&Instance| {
+        state.should_run(instance) && guest::primary(state, instance).is_ok()
+    };
+    let running = instances.iter().filter(may_run);
+    running.map(|instance| (instance.primary, guest::guest_query(instance))).collect()
+}
+
 /// The queries for the guests, and the one that runs the allocator if it is external.
 pub(crate) fn more_facts<'a>(
     iallocator: Option<&'a String>,
@@ -87,51 +109,13 @@ pub(crate) fn more_facts<'a>(
     facts: &'a Facts,
     evacuation: Result<Evacuation<'a>, Fault>,
 ) -> Vec<(NodeUuid, FactQuery)> {
-    let instances = evacuation.iter().flat_map(|evacuation| &evacuation.instances);
-    let mut queries: Vec<_> = instances
-        .filter(|instance| would_migrate(state, instance))
-        .map(|instance| (instance.primary, guest::guest_query(instance)))
-        .collect();
-    queries.extend(allocator::external_query(iallocator, state, || {
-        build_request(iallocator, state, facts, evacuation?)
-    }));
-    queries
-}
-
-/// Whether the instance leaves its primary node by a migration, unless a restart is requested.
-fn would_migrate(state: &ClusterState, instance: &Instance) -> bool {
-    let always_fails_over = guest::cluster(state)
-        .is_ok_and(|cluster| instance.beparams.apply_to(&cluster.beparams).always_failover);
-    instance.admin_state == AdminState::Up
-        && guest::primary(state, instance).is_ok()
-        && !always_fails_over
-}
-
-/// Returns why the migration of a guest would be refused. A guest that is down does not count,
-/// because it may have been restarted by then.
-fn find_blocker(
-    state: &ClusterState,
-    facts: &Facts,
-    instance: &Instance,
-) -> Option<MigrationBlocker> {
-    let report = facts.answer(instance.primary, &guest::typed_guest_query(instance))?.as_ref()?;
-    let node = facts.answer(instance.primary, &TypedQuery::node());
-    find_migration_blocker(state, instance, report, node)
-        .filter(|blocker| *blocker != MigrationBlocker::NotRunning)
-}
-
-/// Says why the guest could not get the ISO that it boots from, if it restarted on `target`.
-fn describe_missing_iso(
-    state: &ClusterState,
-    instance: &Instance,
-    target: &NodeName,
-) -> Option<String> {
-    let node = state.node_by_name(target)?;
-    if instance.admin_state != AdminState::Up || node.uuid == instance.primary {
-        return None;
+    let Ok(evacuation) = evacuation else { return Vec::new() };
+    let mut queries = guest_queries(state, &evacuation.instances);
+    if let Some(part) = part_for_allocator(iallocator, state, evacuation) {
+        let build = || build_request(iallocator, state, facts, part);
+        queries.extend(allocator::external_query(iallocator, state, build));
     }
-    let mut spec = guest::spec_for_target(state, instance, node).ok()?;
-    cdrom::prepare_start(state, &mut spec, node).err().map(|fault| fault.message)
+    queries
 }
 
 /// Plans one job for each instance. With `restarts`, running guests fail over instead of migrating.
@@ -139,51 +123,116 @@ pub(crate) fn plan<'a>(
     iallocator: Option<&'a String>,
     state: &'a ClusterState,
     facts: &'a Facts,
-    evacuation: Evacuation<'a>,
+    evacuation: &Evacuation<'a>,
     restarts: bool,
 ) -> Result<FollowUps, Fault> {
-    let mut instances = evacuation.instances.clone();
-    instances.sort_by(|a, b| a.name.cmp(&b.name));
     let mut plan = FollowUps::default();
-    if instances.is_empty() {
+    if evacuation.instances.is_empty() {
         plan.lines.push(" - INFO: No instances to move".to_owned());
         return Ok(plan);
     }
-    let has_local_disks =
-        |instance: &&&Instance| instance.disk_template.rules().reach == Reach::Node;
-    reject_stuck(instances.iter().filter(has_local_disks).map(
-        |instance| match instance.forthcoming {
-            Some(_) => (*instance, "it is forthcoming; use `gnt-instance move`"),
-            None => (*instance, "its disks exist only on its node"),
-        },
-    ))?;
-    let placements = build_request(iallocator, state, facts, evacuation)?.select_for_all()?;
-    reject_stuck(
-        instances
-            .iter()
-            .filter_map(|instance| Some((*instance, placements.get(&instance.name).err()?))),
-    )?;
-    let migrates = |instance: &Instance| {
-        let target = placements.get(&instance.name).unwrap_or_default().first();
-        let stays = target.is_none_or(|node| node.as_str() == state.name_of_node(instance.primary));
-        !restarts && !stays && would_migrate(state, instance)
+    let mut instances = evacuation.instances.clone();
+    instances.sort_by(|a, b| a.name.cmp(&b.name));
+    sort_for_planning(state, &mut instances);
+    let placements = match part_for_allocator(iallocator, state, evacuation.clone()) {
+        Some(part) => Some(build_request(iallocator, state, facts, part)?.select_for_all()?),
+        None => None,
     };
-    reject_stuck(
-        instances
-            .iter()
-            .filter(|instance| migrates(instance))
-            .filter_map(|instance| Some((*instance, find_blocker(state, facts, instance)?))),
-    )?;
-    // A guest that migrates has its ISOs on its own node.
-    reject_stuck(instances.iter().filter(|instance| !migrates(instance)).filter_map(|instance| {
-        let target = placements.get(&instance.name).unwrap_or_default().first()?;
-        Some((*instance, describe_missing_iso(state, instance, target)?))
-    }))?;
+    let leaving: Vec<NodeUuid> = instances.iter().map(|instance| instance.primary).collect();
+    let stops = if restarts { StopPolicy::IfNeeded } else { StopPolicy::Never };
+    let rules = DepartureRules { stops, ignore_soft_errors: evacuation.ignore_ratios };
+    let mut planner = Planner::new(state, Reports::Asked(facts), rules, &leaving)?;
+    let mut stuck = Vec::new();
     for instance in instances {
-        let nodes = placements.get(&instance.name).unwrap_or_default();
-        add_job(&mut plan, state, instance, nodes, restarts);
+        let placed = placements.as_ref().filter(|_| !has_local_disks(instance));
+        let nodes = match placed.map(|placements| placements.get(&instance.name)).transpose() {
+            Ok(nodes) => nodes.unwrap_or_default(),
+            Err(error) => {
+                stuck.push((instance, error.to_string()));
+                continue;
+            }
+        };
+        let departure = match (nodes.first(), &evacuation.groups) {
+            (Some(node), _) if node.as_str() == state.name_of_node(instance.primary) => {
+                add_job(&mut plan, state, instance, nodes, restarts);
+                continue;
+            }
+            (Some(node), _) => planner.plan_to_node(instance, node),
+            (None, Some(groups)) => planner.plan_to_groups(instance, groups),
+            (None, None) => planner.plan(instance),
+        };
+        match departure {
+            Departure::Moves(planned) if nodes.len() > 1 => {
+                let restarts = restarts || matches!(planned.method, MoveMethod::Restart { .. });
+                add_job(&mut plan, state, instance, nodes, restarts);
+            }
+            Departure::Moves(planned) if restarts && planned.method == MoveMethod::Live => {
+                add_move(
+                    &mut plan,
+                    state,
+                    instance,
+                    &GuestMove { method: forced_restart(), ..planned },
+                );
+            }
+            Departure::Moves(planned) => add_move(&mut plan, state, instance, &planned),
+            Departure::Stops { reason } | Departure::Stays { reason } => {
+                stuck.push((instance, reason));
+            }
+        }
     }
+    report_stuck(&mut plan, state, &stuck)?;
     Ok(plan)
+}
+
+/// The guests of a dead node are down, so waiting for all of them would help none.
+fn report_stuck(
+    plan: &mut FollowUps,
+    state: &ClusterState,
+    stuck: &[(&Instance, String)],
+) -> Result<(), Fault> {
+    let is_recovery = stuck.iter().all(|(instance, _)| guest::primary(state, instance).is_err());
+    if is_recovery && !plan.jobs.is_empty() {
+        plan.lines.extend(stuck.iter().map(|(instance, reason)| stays_line(instance, reason)));
+        return Ok(());
+    }
+    let names = stuck.iter().map(|(instance, reason)| format!("{} ({reason})", instance.name));
+    let Some(names) = format_names(names) else { return Ok(()) };
+    let text = format!("Unable to evacuate instances {names}; nothing was moved");
+    Err(Fault::new(FaultCode::InsufficientResources, text))
+}
+
+/// The line of the job log for an instance that cannot move.
+pub(crate) fn stays_line(instance: &Instance, reason: &str) -> String {
+    format!(" - WARNING: Instance {} cannot move: {reason}", instance.name)
+}
+
+/// Adds the job that gives an instance a new primary node.
+pub(crate) fn add_move(
+    plan: &mut FollowUps,
+    state: &ClusterState,
+    instance: &Instance,
+    planned: &GuestMove,
+) {
+    let GuestMove { target, conflict, .. } = planned;
+    let name = &instance.name;
+    plan.lines.push(format!(" - INFO: Instance {name} {} node {target}", describe(planned)));
+    if let Some(conflict) = conflict {
+        plan.lines.push(format!(" - WARNING: Instance {name} on node {target}: {conflict}"));
+    }
+    plan.add(departures::move_opcode(state, instance, planned));
+}
+
+fn describe(planned: &GuestMove) -> &'static str {
+    match (&planned.method, planned.copies_disks) {
+        (MoveMethod::Live, false) => "will be migrated to",
+        (MoveMethod::Live, true) => "will move with its disks to",
+        (MoveMethod::Stopped, _) => "is stopped and will move to",
+        (MoveMethod::Start | MoveMethod::Restart { .. }, _) => "will be restarted on",
+    }
+}
+
+fn forced_restart() -> MoveMethod {
+    MoveMethod::Restart { reason: "a failover was requested".to_owned() }
 }
 
 /// Adds the job that moves an instance to `nodes` (primary first). A mirrored instance can only
@@ -215,7 +264,13 @@ pub(crate) fn add_job(
         if secondary.is_some_and(|secondary| secondary != next) {
             add(copy(next), next);
         }
-        add(move_opcode(instance, next, restarts || is_offline), next);
+        let method = match (state.should_run(instance), restarts || is_offline) {
+            (false, _) => MoveMethod::Stopped,
+            (true, true) => forced_restart(),
+            (true, false) => MoveMethod::Live,
+        };
+        let hop = GuestMove { target: next.clone(), method, copies_disks: false, conflict: None };
+        add((departures::move_opcode(state, instance, &hop), describe(&hop)), next);
         secondary = secondary.and(primary);
         primary = Some(next);
         is_offline = false;
@@ -229,37 +284,6 @@ pub(crate) fn add_job(
     if !ops.is_empty() {
         plan.jobs.push(NewJob { ops });
     }
-}
-
-/// Fails if there is any instance in `stuck`, and names the instances with their reasons.
-fn reject_stuck<'a, Reason: std::fmt::Display>(
-    stuck: impl Iterator<Item = (&'a Instance, Reason)>,
-) -> Result<(), Fault> {
-    let names =
-        format_names(stuck.map(|(instance, reason)| format!("{} ({reason})", instance.name)));
-    let Some(names) = names else { return Ok(()) };
-    let text = format!("Unable to evacuate instances {names}; nothing was moved");
-    Err(Fault::new(FaultCode::InsufficientResources, text))
-}
-
-fn move_opcode(instance: &Instance, target: &NodeName, restarts: bool) -> (OpCode, &'static str) {
-    let name = instance.name.clone();
-    let target_node = Some(target.clone());
-    let is_up = instance.admin_state == AdminState::Up;
-    if is_up && !restarts {
-        let migrate = InstanceMigrate { target_node, ..InstanceMigrate::new(name) };
-        return (migrate.into(), "will be migrated to");
-    }
-    let failover = InstanceFailover {
-        instance_name: name,
-        shutdown_timeout: SHUTDOWN_TIMEOUT,
-        ignore_consistency: false,
-        unattended: false,
-        target_node,
-        iallocator: None,
-        ignore_ipolicy: false,
-    };
-    (failover.into(), if is_up { "will be restarted on" } else { "is stopped and will move to" })
 }
 
 #[cfg(test)]

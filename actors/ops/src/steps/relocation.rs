@@ -13,7 +13,7 @@ use gantry_engine::state::{ClusterState, not_known_fault};
 use gantry_model::config::disks::Fencing;
 use gantry_model::config::replicas::Handover;
 use gantry_model::config::{AdminState, DiskTemplate, GuestSpec, Instance, Node};
-use gantry_model::deltas::InstanceChange;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -166,6 +166,8 @@ pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl MoveOpcode) -> HookEnv
 pub struct FailoverPlan {
     /// The instance before the failover.
     instance: Instance,
+    /// Whether its guest starts on the target node.
+    is_up: bool,
     source: Node,
     /// Whether the source node can stop the guest. If not, it is marked offline.
     source_reachable: bool,
@@ -257,7 +259,8 @@ pub(crate) fn check(
     log_lines.extend(check_new_group(state, source, target, instance, ignored.policy)?);
     let mut spec = guest::spec_for_target(state, instance, target)?;
     let mut iso_steps = Vec::new();
-    if instance.admin_state == AdminState::Up {
+    let is_up = state.should_run(instance);
+    if is_up {
         let min_memory = memory::min_memory(state, instance);
         spec.balloon =
             guest::check_can_run(state, facts, target, &cdrom::spec_for_query(&spec), min_memory)?;
@@ -304,6 +307,7 @@ pub(crate) fn check(
     let is_target_selected = false;
     Ok(FailoverPlan {
         instance,
+        is_up,
         source,
         source_reachable,
         target,
@@ -460,7 +464,7 @@ pub(crate) fn steps(
     done: &[StepRecord],
 ) -> Vec<Step> {
     let FailoverPlan { instance, source, source_reachable, target, spec, .. } = plan;
-    let is_up = instance.admin_state == AdminState::Up;
+    let is_up = plan.is_up;
     let mut builder = StepBuilder::with_lines(plan.log_lines.clone());
     builder.add_all(plan.cleanup_steps.iter().cloned());
     builder.add_all(plan.iso_steps.iter().cloned());
@@ -518,6 +522,7 @@ pub(crate) fn steps(
     // Use the same log entry: the source may have reported unreplicated writes since the check.
     if let StepAction::Config(deltas) = &mut assign.action {
         deltas.extend(handovers);
+        deltas.extend(keep_down_delta(instance, is_up));
     }
     builder.add(assign);
     builder.add_all(plan.growths.steps(done));
@@ -528,6 +533,16 @@ pub(crate) fn steps(
         builder.add(guest::start_step(spec, target, false));
     }
     builder.build(instance, target, plan.is_target_selected)
+}
+
+/// Marks an instance down whose user has shut it down. That is only known for the current run of
+/// its guest, so the watcher would start it after a move.
+pub(crate) fn keep_down_delta(instance: &Instance, is_up: bool) -> Option<ConfigDelta> {
+    (instance.admin_state == AdminState::Up && !is_up).then_some(ConfigDelta::InstanceChange {
+        instance: instance.uuid,
+        expected: None,
+        change: InstanceChange::AdminState(AdminState::Down),
+    })
 }
 
 /// The step that makes `target` the primary node in `epoch`, and swaps the roles of the replicas.

@@ -9,7 +9,7 @@ use gantry_model::workflows::{
 };
 
 use super::action::{Action, IDLE_WAIT, POLL_INTERVAL, StepInput, StepRequest};
-use super::{handover, moves, power, repair, rolling};
+use super::{handover, moves, node_maintenance, power, repair, rolling};
 
 /// How long a client can still claim a workflow whose start was not answered. This is longer than a
 /// client retries. With a higher value, a workflow that its user has given up on blocks others.
@@ -29,6 +29,7 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
     match spec {
         WorkflowSpec::Moves(plan) => moves::check(plan, state),
         WorkflowSpec::Rolling(spec) => rolling::check(spec, state),
+        WorkflowSpec::NodeMaintenance(spec) => node_maintenance::check(spec, state),
         WorkflowSpec::Repair(spec) => repair::check(spec),
         WorkflowSpec::Power(spec) => power::check(spec, state),
         WorkflowSpec::Handover(_) => crate::adoption::require_trial(state),
@@ -39,7 +40,10 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
 #[must_use]
 pub fn preview_request(spec: &WorkflowSpec, state: &ClusterState) -> Option<StepRequest> {
     match spec {
-        WorkflowSpec::Moves(_) | WorkflowSpec::Power(_) | WorkflowSpec::Handover(_) => None,
+        WorkflowSpec::Moves(_)
+        | WorkflowSpec::NodeMaintenance(_)
+        | WorkflowSpec::Power(_)
+        | WorkflowSpec::Handover(_) => None,
         WorkflowSpec::Rolling(_) => Some(StepRequest::Health),
         WorkflowSpec::Repair(_) => repair::find_request(state),
     }
@@ -58,6 +62,10 @@ pub fn preview(spec: &WorkflowSpec, input: &StepInput) -> Result<WorkflowPreview
     Ok(match spec {
         WorkflowSpec::Moves(_) => WorkflowPreview::Moves,
         WorkflowSpec::Rolling(spec) => WorkflowPreview::Rolling(rolling::preview(spec, input)?),
+        WorkflowSpec::NodeMaintenance(spec) => {
+            node_maintenance::check(spec, &input.state)?;
+            WorkflowPreview::NodeMaintenance(node_maintenance::preview(spec, input)?)
+        }
         WorkflowSpec::Repair(spec) => WorkflowPreview::Repair(repair::preview(spec, input)),
         WorkflowSpec::Power(spec) => WorkflowPreview::Power(power::preview(spec, input)),
         WorkflowSpec::Handover(owner) => {
@@ -78,6 +86,9 @@ pub fn step(record: &WorkflowRecord, input: &StepInput) -> Action {
         }
         (WorkflowSpec::Rolling(spec), WorkflowProgress::Rolling(progress)) => {
             rolling::step(record, spec, progress, input)
+        }
+        (WorkflowSpec::NodeMaintenance(spec), WorkflowProgress::NodeMaintenance(progress)) => {
+            node_maintenance::step(record, spec, *progress, input)
         }
         (WorkflowSpec::Repair(spec), WorkflowProgress::Repair(progress)) => {
             repair::step(record, spec, progress, input)

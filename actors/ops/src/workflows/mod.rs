@@ -6,9 +6,11 @@
 
 mod action;
 mod dispatch;
+mod emptying;
 mod handover;
 mod in_flight;
 mod moves;
+mod node_maintenance;
 mod power;
 mod repair;
 mod reporting;

@@ -2,15 +2,25 @@
 
 use gantry_engine::state::{ClusterState, WorkflowStep};
 use gantry_model::config::Instance;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{OobCommand, OobOutcome, Operation as _};
+use gantry_model::units::Timestamp;
 use gantry_model::workflows::{WorkflowJob, WorkflowProblem, WorkflowRecord};
 
-use crate::format_names;
+use crate::{format_names, wrong_state};
 
 /// Describes the first failed job of the last step. Returns `None` if no job has failed.
 pub(super) fn find_job_failure(record: &WorkflowRecord) -> Option<WorkflowProblem> {
-    let mut failed = record.jobs.iter().filter_map(|job| Some((job, job.error()?)));
+    describe_failure(&record.jobs)
+}
+
+/// Describes the first of these jobs that has failed.
+pub(super) fn describe_failure<'a>(
+    jobs: impl IntoIterator<Item = &'a WorkflowJob>,
+) -> Option<WorkflowProblem> {
+    let mut failed = jobs.into_iter().filter_map(|job| Some((job, job.error()?)));
     let (job, error) = failed.next()?;
     let mut text = format!("job {} for {} has failed: {error}", job.id, job.subject);
     let n_others = failed.count();
@@ -18,6 +28,29 @@ pub(super) fn find_job_failure(record: &WorkflowRecord) -> Option<WorkflowProble
         text.push_str(&format!("; {n_others} other job(s) have failed too"));
     }
     Some(WorkflowProblem::new(text).hint(format!("for details, run `gantry job info {}`", job.id)))
+}
+
+/// When the last job of the last step has ended.
+pub(super) fn last_job_end(record: &WorkflowRecord) -> Timestamp {
+    let outcomes = record.jobs.iter().filter_map(|job| job.outcome.as_ref());
+    outcomes.map(|outcome| outcome.at).max().unwrap_or_default()
+}
+
+/// The refusal of a workflow that would stop at once.
+pub(super) fn refusal(problem: &WorkflowProblem) -> Fault {
+    wrong_state(format!("{}\n{}", problem.text, problem.hints.join("\n")))
+}
+
+/// After a failed migration, the guest may run on the target although that is not its primary.
+pub(super) fn find_open_migration(
+    state: &ClusterState,
+    nodes: &[NodeUuid],
+) -> Option<WorkflowProblem> {
+    let instance = state.instances.values().find(|instance| {
+        instance.unfinished_migration().is_some_and(|open| nodes.contains(&open.target))
+    })?;
+    let text = format!("instance {} may run on a node that is being emptied", instance.name);
+    Some(WorkflowProblem::new(text).hint(cleanup_hint(instance)?))
 }
 
 /// Says how to finish the instance's migration. Returns `None` if it has no unfinished one.

@@ -45,6 +45,30 @@ pub(crate) fn relocate(
         .ok_or_else(|| no_node_error(cluster, &rejected))
 }
 
+/// Finds the best new primary node among `targets`. Unlike [`evacuate`](super::evacuate), it also
+/// places an instance whose disks have to be copied. A mirrored instance swaps its nodes, so its
+/// only target is its secondary node. `force` ignores the soft limits.
+///
+/// # Errors
+/// [`EvacuateError::NoNode`], with the reason for each target.
+pub fn find_new_primary(
+    cluster: &Cluster,
+    layout: &Layout,
+    instance: InstanceIdx,
+    targets: &[NodeIdx],
+    force: bool,
+) -> Result<Change, EvacuateError> {
+    let group_of = |node: NodeIdx| cluster.capacity(node).group;
+    let mut groups: Vec<_> = targets.iter().map(|&node| group_of(node)).collect();
+    groups.dedup();
+    let members: Vec<NodeIdx> =
+        cluster.nodes().filter(|&node| groups.contains(&group_of(node))).collect();
+    let is_mirrored = layout.placement(instance).secondary.is_some();
+    let make_move = if is_mirrored { |_| Move::Failover } else { Move::FailoverToAny };
+    relocate(cluster, layout, instance, &members, targets, make_move, force)
+        .map(|(_, change)| change)
+}
+
 fn no_node_error(cluster: &Cluster, rejected: &[(NodeIdx, FailMode)]) -> EvacuateError {
     let name = |node: NodeIdx| cluster.description.node(node).name.clone();
     let failures = rejected.iter().map(|&(node, reason)| (name(node), reason)).collect();

@@ -7,6 +7,7 @@ mod nodes;
 
 pub use error::{EvacuateError, FailedMove};
 pub use group::change_group;
+pub use instance::find_new_primary;
 pub(crate) use instance::relocate;
 pub use nodes::evacuate;
 

@@ -7,10 +7,11 @@ use gantry_framework::target_nodes::NodesArgs;
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
-use gantry_model::workflows::{GuestPolicy, RollingSpec, RollingStep};
+use gantry_model::workflows::{RollingSpec, RollingStep};
 
 use super::rolling::{RollingTask, abort, run_rolling};
 use super::verify::parse_error_code;
+use crate::node::departures::DepartureArgs;
 
 /// Run a command on nodes, each while it is out of service
 ///
@@ -36,9 +37,8 @@ pub(crate) struct Args {
     /// Reboot each node after the command has succeeded, and wait for it
     #[arg(long)]
     reboot: bool,
-    /// Shut down instances that have local disks or cannot migrate, and start them again afterwards
-    #[arg(long)]
-    stop_instances: bool,
+    #[command(flatten)]
+    departures: DepartureArgs,
     /// Most nodes that are out of service at the same time
     #[arg(long, value_name = "NUMBER", default_value = "4",
         value_parser = clap::value_parser!(u8).range(1..=64))]
@@ -78,7 +78,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         nodes: Vec::new(),
         last_node: None,
         steps: commands.iter().map(|line| RollingStep::for_command(line)).collect(),
-        guests: if args.stop_instances { GuestPolicy::MigrateOrStop } else { GuestPolicy::Migrate },
+        guests: Some(args.departures.rules()),
         n_parallel: args.parallel.into(),
         timeout: args.timeout,
         ignored_errors: args.ignore_errors,

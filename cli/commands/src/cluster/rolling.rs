@@ -10,13 +10,15 @@ use gantry_framework::workflows::{
 };
 use gantry_model::ids::WorkflowId;
 use gantry_model::messages::RunShell;
-use gantry_model::names::{InstanceName, NodeName, join_names};
+use gantry_model::names::{NodeName, join_names};
 use gantry_model::units::Millis;
 use gantry_model::workflows::{
-    GuestPolicy, RollingProgress, RollingSpec, WorkflowKind, WorkflowPreview, WorkflowProgress,
-    WorkflowRecord, WorkflowSpec, WorkflowStatus,
+    Departure, GuestMove, MoveMethod, PlannedDeparture, RollingProgress, RollingSpec, WorkflowKind,
+    WorkflowPreview, WorkflowProgress, WorkflowRecord, WorkflowSpec, WorkflowStatus,
 };
 use serde_json::json;
+
+use crate::node::departures::{print_departures, to_document};
 
 /// A rolling workflow, and how to start it.
 pub(super) struct RollingTask {
@@ -123,8 +125,10 @@ async fn show_plan(
     let WorkflowPreview::Rolling(preview) = preview else {
         return Err(CommandError::failure("the master has planned another kind of workflow"));
     };
-    ctx.set_document(json!({ "rounds": preview.rounds }));
-    if task.spec.guests != GuestPolicy::Stay {
+    ctx.set_document(
+        json!({ "rounds": preview.rounds, "moves": to_document(&preview.departures) }),
+    );
+    if task.spec.guests.is_some() {
         for command in &task.commands {
             ctx.print_line(&format!("Command: {command}"))?;
         }
@@ -132,17 +136,25 @@ async fn show_plan(
     for (number, round) in (1..).zip(&preview.rounds) {
         ctx.print_line(&format!("Round {number}: {}", round.join(", ")))?;
     }
-    let notes = [
-        ("These instances will move with their disks, and back again", &preview.moved),
-        ("These instances will be down for a while", &preview.stopped),
-    ];
-    for (text, instances) in notes {
-        if !instances.is_empty() {
-            let names = join_names(instances.iter().map(InstanceName::as_str));
-            ctx.print_line(&format!("{text}: {names}"))?;
-        }
+    let notable: Vec<_> = preview.departures.iter().filter(|planned| is_notable(planned)).collect();
+    if notable.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    ctx.print_line("All guests migrate and come back, except these:")?;
+    print_departures(ctx, &notable)
+}
+
+/// A cluster may have thousands of guests that simply migrate.
+fn is_notable(planned: &PlannedDeparture) -> bool {
+    !matches!(
+        planned.departure,
+        Departure::Moves(GuestMove {
+            method: MoveMethod::Live,
+            copies_disks: false,
+            conflict: None,
+            ..
+        })
+    )
 }
 
 async fn copy_program(

@@ -8,7 +8,7 @@ use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::target_nodes::NodesArgs;
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
-use gantry_model::workflows::{GuestPolicy, RollingSpec, RollingStep};
+use gantry_model::workflows::{RollingSpec, RollingStep};
 use gantry_wire::hex;
 use sha2::{Digest as _, Sha256};
 
@@ -99,7 +99,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         nodes: Vec::new(),
         last_node: None,
         steps: vec![RollingStep::RestartDaemon],
-        guests: GuestPolicy::Stay,
+        guests: None,
         n_parallel: 1,
         timeout: args.timeout,
         ignored_errors,

@@ -17,7 +17,6 @@ use gantry_model::config::{DiskMode, DiskTemplate, NicOverrides};
 use gantry_model::names::{InstanceName, NetworkName, RuleSetName};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::Resource;
-use gantry_model::tags::HOME_TAG_PREFIX;
 use gantry_model::units::MiB;
 use serde::Deserialize;
 use serde_json::Value;
@@ -102,12 +101,7 @@ impl Original {
             beparams: to_key_values(&self.custom_beparams),
             os: os.unwrap_or_default(),
             osparams: to_key_values(&self.custom_osparams),
-            tags: self
-                .tags
-                .iter()
-                .filter(|tag| !tag.starts_with(HOME_TAG_PREFIX))
-                .cloned()
-                .collect(),
+            tags: self.tags.clone(),
         })
     }
 

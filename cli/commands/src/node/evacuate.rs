@@ -6,16 +6,19 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::{print_summary, run_with_follow_ups};
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
-use gantry_model::names::NodeName;
+use gantry_model::names::{NodeName, join_names};
 use gantry_model::opcodes::{EvacuationMode, NodeEvacuate};
 use gantry_model::query::Resource;
 use serde::Deserialize;
 
 /// Move all instances off a node
 ///
-/// An allocator finds other nodes of the same group for them. Running instances are migrated; if
-/// the node is offline, they are restarted elsewhere. Nothing moves unless all of them can. Drain
-/// the node first, so that it gets no new instances. --plan shows where each one would go.
+/// An allocator finds other nodes of the same group for them. Running instances are migrated, with
+/// their disks if these are local. Nothing moves unless all of them can. Drain the node first, so
+/// that it gets no new instances. --plan shows where each one would go.
+///
+/// If the node is offline, every instance that can start elsewhere does, and the command lists the
+/// others with their newest backup.
 ///
 /// Example: gantry node evacuate --primary-only node1.example
 #[derive(Clone, Debug, clap::Args)]
@@ -39,7 +42,7 @@ pub(crate) struct Args {
     #[arg(short = 'n', long, value_name = "NODE")]
     #[arg(conflicts_with_all = ["primary_only", "iallocator"])]
     new_secondary: Option<NodeName>,
-    /// Move instances even if this exceeds the ratios of the instance policy
+    /// Move instances even if this violates exclusion tags, N+1 or the policy's ratios
     #[arg(long)]
     ignore_soft_errors: bool,
     /// Remove old replicas before their copies are complete
@@ -100,7 +103,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         confirm_or_abort(ctx, &question, &format!("Evacuate node {node}")).await?;
     }
     let op = NodeEvacuate {
-        node_name: args.node_name,
+        node_name: node.clone(),
         mode,
         remote_node: args.new_secondary,
         early_release: args.early_release,
@@ -109,6 +112,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let request = ctx.request(op, &args.job.op_options());
     let outcome = run_with_follow_ups(ctx, request, args.job.submit).await;
+    let has_waited = args.job.takes_effect() && !args.job.submit.submit;
+    if outcome.is_ok() && has_waited && mode != EvacuationMode::SecondaryOnly {
+        let remaining = query_primary_instances(ctx, node).await?;
+        if !remaining.is_empty() {
+            let text = format!("these instances are still on {node}: {}", join_names(remaining));
+            return Err(CommandError::failure(text));
+        }
+    }
     print_summary(ctx, &args.job, outcome, "All instances evacuated successfully.", |n_failed| {
         format!("There were {n_failed} errors during the evacuation.")
     })

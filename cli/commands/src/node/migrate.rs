@@ -14,7 +14,7 @@ use super::evacuate::query_primary_instances;
 /// Migrate all instances that run on a node
 ///
 /// Each instance gets a job of its own, so some can move even if others cannot. Stopped instances
-/// are failed over.
+/// are failed over, and local disks are copied.
 ///
 /// Example: gantry node migrate node1.example
 #[derive(Clone, Debug, clap::Args)]

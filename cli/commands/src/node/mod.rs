@@ -1,6 +1,7 @@
 //! The `gantry node` commands, also available as `gnt-node`.
 
 mod add;
+pub(crate) mod departures;
 mod evacuate;
 mod failover;
 mod health;

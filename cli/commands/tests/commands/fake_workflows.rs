@@ -97,6 +97,7 @@ fn preview(spec: &WorkflowSpec) -> WorkflowPreview {
             let rounds = spec.nodes.iter().map(|node| vec![node.to_string()]).collect();
             WorkflowPreview::Rolling(RollingPreview { rounds, ..RollingPreview::default() })
         }
+        WorkflowSpec::NodeMaintenance(_) => WorkflowPreview::NodeMaintenance(Vec::new()),
         WorkflowSpec::Repair(_) => WorkflowPreview::Repair(RepairPreview {
             lines: Vec::new(),
             errors: Vec::new(),

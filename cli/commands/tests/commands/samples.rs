@@ -21,8 +21,9 @@ pub(crate) const FAILING_COMMANDS: [&str; 2] =
 
 /// Commands that fail with the given message after they have validated their options. The tests
 /// have no second cluster, OVF package, export, shared storage, second node for replicas, jobs with
-/// logs, input, or home directory.
-const LATE_FAILING_COMMANDS: [(&str, &str); 11] = [
+/// logs, input, or home directory, and their jobs move nothing.
+const LATE_FAILING_COMMANDS: [(&str, &str); 12] = [
+    ("gnt-node evacuate", "are still on"),
     ("gantry launch", "neither HOME nor XDG_DATA_HOME is set"),
     ("gantry ssh", "neither HOME nor XDG_DATA_HOME is set"),
     ("gantry teardown", "neither HOME nor XDG_DATA_HOME is set"),

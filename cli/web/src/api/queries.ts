@@ -12,6 +12,7 @@ const EXPENSIVE: OperationId[] = [
   "list_storage",
   "forecast_failure",
   "propose_balance",
+  "plan_maintenance",
   "list_os",
 ];
 const MEASUREMENTS: OperationId[] = ["get_instance_usage", "get_node_usage"];

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create, get, instance, list, pauseJobs, withDeadNode } from "../cluster.mjs";
 import { examine } from "../examine.mjs";
-import { SLOW, apply, change, click, enter, row, see, visit } from "../user.mjs";
+import { SLOW, apply, change, click, dialog, enter, fill, row, see, visit } from "../user.mjs";
 
 test("a node's page says what its failure would do", async (t) => {
   const page = await enter(t, "nodes");
@@ -23,13 +23,22 @@ test("a node's page says what its failure would do", async (t) => {
 test("task 29: take a node out of service", async (t) => {
   await create(t, "lodger", { node: "node3.demo" });
   const page = await enter(t, "nodes/node3.demo");
-  await change(page, "Take out of service", { form: {} });
+  await click(page, "Take out of service");
+  // Depending on the processors of this machine, the other nodes have too many vCPUs already.
+  await fill(page, { "Accept conflicts": true });
+  await see(page.getByRole("table", { name: "Plan" }), "Moves live");
+  await examine(page, "form-take-out-of-service");
+  await click(dialog(page), "Take out of service");
+  await see(page.getByRole("status"), "succeeded", SLOW);
   const { role, primary_instances } = await get("nodes/node3.demo");
   assert.deepEqual([role, primary_instances], ["drained", 0]);
   assert.equal((await instance("lodger")).status, "running");
 
-  await change(page, "Return to service");
+  await visit(page, "nodes/node3.demo");
+  await apply(page, "Return to service");
+  await see(page.getByRole("status"), "succeeded", SLOW);
   assert.notEqual((await get("nodes/node3.demo")).role, "drained");
+  assert.equal((await instance("lodger")).node, "node3.demo");
 });
 
 test("task 7: rebalance, in a workflow", async (t) => {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use gantry_engine::state::WORKFLOW_SOURCE;
 use gantry_model::ids::{JobId, WorkflowId};
 use gantry_model::names::NodeName;
-use gantry_model::opcodes::{Dependency, NodeSetParams, OpRequest};
+use gantry_model::opcodes::{Dependency, InstanceCreate, NodeSetParams, OpRequest, TagsSet};
+use gantry_model::tags::TagObject;
 use gantry_model::workflows::{
     JobDefaults, WorkflowEvent, WorkflowRecord, WorkflowSpec, WorkflowStatus,
 };
@@ -19,6 +20,18 @@ pub(super) const THIRD: MachineNumber = MachineNumber(3);
 pub(super) async fn with_three_voters() -> SimCluster {
     let mut cluster = SimCluster::with_pool(1, 3, 3).await;
     cluster.wait_for_raft_members(3, 0).await;
+    cluster
+}
+
+/// Three voters. Each runs one of `db1` to `db3`, which have the same exclusion tag.
+pub(super) async fn with_exclusive_guests() -> SimCluster {
+    let cluster = with_three_voters().await;
+    let tags = vec!["htools:iextags:svc".to_owned()];
+    cluster.client().run_ok(TagsSet { object: TagObject::Cluster, tags }).await;
+    for number in 1..=3 {
+        let create = ops::create_diskless(&format!("db{number}"), MachineNumber(number));
+        cluster.client().run_ok(InstanceCreate { tags: vec!["svc:db".to_owned()], ..create }).await;
+    }
     cluster
 }
 

@@ -2,6 +2,7 @@
 
 mod fixture;
 mod moves;
+mod node_maintenance;
 mod power;
 mod repair;
 mod rolling;

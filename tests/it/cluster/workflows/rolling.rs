@@ -5,7 +5,8 @@ use gantry_model::ids::{JobId, WorkflowId};
 use gantry_model::opcodes::{InstanceCreate, NodeSetParams};
 use gantry_model::units::Millis;
 use gantry_model::workflows::{
-    AbortMode, GuestPolicy, JobDefaults, RollingSpec, RollingStep, WorkflowStatus,
+    AbortMode, DepartureRules, JobDefaults, RollingSpec, RollingStep, StopPolicy, WorkflowSpec,
+    WorkflowStatus,
 };
 use gantry_node::FakeRuns;
 use gantry_runtime::simulate;
@@ -14,7 +15,7 @@ use gantry_tests::{MachineNumber, SimCluster, ops};
 
 use super::fixture::{
     SECOND, THIRD, assert_waited_for, begin_slow_migration, expect_status, log_text, primary_of,
-    problem_text, queue_start, with_three_voters,
+    problem_text, queue_start, with_exclusive_guests, with_three_voters,
 };
 
 const FIRST: MachineNumber = MachineNumber(1);
@@ -33,7 +34,7 @@ fn spec(machines: &[MachineNumber], commands: &[&str]) -> RollingSpec {
         nodes: machines.iter().copied().map(ops::node_name).collect(),
         last_node: None,
         steps: commands.iter().copied().map(RollingStep::for_command).collect(),
-        guests: GuestPolicy::MigrateOrStop,
+        guests: Some(DepartureRules { stops: StopPolicy::AvoidCopies, ignore_soft_errors: false }),
         n_parallel: 4,
         timeout: Millis(300_000),
         ignored_errors: Vec::new(),
@@ -277,7 +278,8 @@ fn an_abort_says_which_guests_cannot_return_to_an_offline_node() {
 fn a_guest_with_local_disks_moves_away_live_and_comes_back() {
     simulate(async {
         let cluster = with_guests().await;
-        let spec = RollingSpec { guests: GuestPolicy::Migrate, ..spec(&[SECOND], &["update"]) };
+        let spec =
+            RollingSpec { guests: Some(DepartureRules::default()), ..spec(&[SECOND], &["update"]) };
         let workflow = start(&cluster, spec, &["update"]).await;
         assert_eq!(next_command(&cluster, workflow).await, Some(SECOND));
         assert_ne!(primary_of(&cluster, "local"), ops::node_name(SECOND));
@@ -294,13 +296,30 @@ fn a_maintenance_is_refused_if_a_guest_has_nowhere_to_go() {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
         client.run_ok(ops::create("local", FIRST)).await;
-        let spec = RollingSpec { guests: GuestPolicy::Migrate, ..spec(&[FIRST], &["update"]) };
+        let spec =
+            RollingSpec { guests: Some(DepartureRules::default()), ..spec(&[FIRST], &["update"]) };
         let refused = client
             .start_rolling_workflow(spec, to_owned(&["update"]), JobDefaults::default())
             .await;
         let error = format!("{:?}", refused.expect_err("there is no other node"));
         assert!(error.contains("cannot migrate: local"), "{error}");
         assert!(cluster.state().workflows.is_empty());
+    });
+}
+
+#[test]
+fn a_maintenance_violates_exclusion_tags_only_if_that_is_accepted() {
+    simulate(async {
+        let cluster = with_exclusive_guests().await;
+        let spec = |ignore_soft_errors| RollingSpec {
+            guests: Some(DepartureRules { ignore_soft_errors, ..DepartureRules::default() }),
+            ..spec(&[THIRD], &["update"])
+        };
+        let refused = cluster.client().preview_workflow(WorkflowSpec::Rolling(spec(false))).await;
+        let error = format!("{:?}", refused.expect_err("each other node has a member"));
+        assert!(error.contains("the same exclusion tag"), "{error}");
+        let workflow = start(&cluster, spec(true), &["update"]).await;
+        assert_eq!(next_command(&cluster, workflow).await, Some(THIRD));
     });
 }
 
@@ -361,7 +380,7 @@ fn an_upgrade_restarts_each_daemon_while_guests_and_a_job_keep_running() {
         let job = cluster.client().submit_one(ops::delay(3_600_000)).await;
         let spec = RollingSpec {
             steps: vec![RollingStep::RestartDaemon],
-            guests: GuestPolicy::Stay,
+            guests: None,
             n_parallel: 1,
             ..spec(&ALL, &[])
         };
@@ -447,7 +466,7 @@ fn an_upgrade_waits_for_a_queued_migration_onto_its_node() {
         let migration = cluster.client().submit_one(ops::migrate("mirrored")).await;
         let spec = RollingSpec {
             steps: vec![RollingStep::RestartDaemon],
-            guests: GuestPolicy::Stay,
+            guests: None,
             ..spec(&[THIRD], &[])
         };
         let workflow = start(&cluster, spec, &["restart"]).await;

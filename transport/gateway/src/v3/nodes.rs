@@ -39,6 +39,7 @@ struct Columns {
     dfree: Option<u64>,
     pinst_cnt: u32,
     sinst_cnt: u32,
+    displaced_list: Vec<String>,
     ndparams: api::Object,
     tags: Vec<String>,
 }
@@ -71,6 +72,7 @@ fn to_node(node: Columns, loads: &Loads) -> api::Node {
         free_disk_mib: node.dfree,
         primary_instances: node.pinst_cnt,
         secondary_instances: node.sinst_cnt,
+        displaced_instances: node.displaced_list,
         parameters: views::parameters(node.ndparams),
         tags: node.tags,
     }

@@ -1,12 +1,14 @@
 //! Version 3 handlers for workflows.
 
 use gantry_api as api;
+use gantry_client::views::NodeView;
 use gantry_model::ids::WorkflowId;
 use gantry_model::names::join_names;
 use gantry_model::units::Millis;
 use gantry_model::workflows::{
-    AbortMode, GuestPolicy, JobDefaults, MovePlan, PlannedMove, RollingSpec, RollingStep,
-    WorkflowEvent, WorkflowKind, WorkflowSpec, WorkflowStatus, WorkflowSummary,
+    AbortMode, Departure, DepartureRules, JobDefaults, MaintenanceDirection, MoveMethod, MovePlan,
+    NodeMaintenanceSpec, PlannedDeparture, PlannedMove, RollingSpec, RollingStep, StopPolicy,
+    WorkflowEvent, WorkflowKind, WorkflowPreview, WorkflowSpec, WorkflowStatus, WorkflowSummary,
 };
 use serde_json::{Value, json};
 
@@ -62,11 +64,7 @@ pub(crate) async fn reboot(
         nodes: parse_list("/nodes", &request.nodes)?,
         last_node: None,
         steps: vec![RollingStep::Reboot],
-        guests: if request.stop_local_instances {
-            GuestPolicy::MigrateOrStop
-        } else {
-            GuestPolicy::Migrate
-        },
+        guests: Some(to_rules(request.stop_instances, request.ignore_soft_errors)),
         n_parallel: 1,
         timeout: REBOOT_TIMEOUT,
         ignored_errors: Vec::new(),
@@ -74,6 +72,82 @@ pub(crate) async fn reboot(
     let start =
         call.client.start_rolling_workflow(spec, vec!["reboot".to_owned()], job_defaults(&call)?);
     respond_with(&call, run_at_once(&call, json!(request), start).await?).await
+}
+
+pub(crate) async fn plan_maintenance(call: Call) -> ApiResult<JsonList<api::Departure>> {
+    let request = api::NodeMaintenance {
+        stop_instances: call.choice("stop_instances")?.unwrap_or_default(),
+        ignore_soft_errors: call.flag("ignore_soft_errors"),
+    };
+    let spec = maintenance_spec(&call, MaintenanceDirection::Leave, &request).await?;
+    let WorkflowPreview::NodeMaintenance(plan) = call.client.preview_workflow(spec).await? else {
+        return Err(ApiError::internal("the master has planned another kind of workflow"));
+    };
+    Ok(Json::list(&call, plan.into_iter().map(to_departure)))
+}
+
+pub(crate) async fn begin_maintenance(
+    call: Call,
+    request: api::NodeMaintenance,
+) -> ApiResult<Json<api::Workflow>> {
+    start_maintenance(&call, MaintenanceDirection::Leave, &request).await
+}
+
+pub(crate) async fn end_maintenance(
+    call: Call,
+    request: api::NodeMaintenance,
+) -> ApiResult<Json<api::Workflow>> {
+    start_maintenance(&call, MaintenanceDirection::Return, &request).await
+}
+
+async fn start_maintenance(
+    call: &Call,
+    direction: MaintenanceDirection,
+    request: &api::NodeMaintenance,
+) -> ApiResult<Json<api::Workflow>> {
+    let spec = maintenance_spec(call, direction, request).await?;
+    let start = call.client.start_workflow(spec, job_defaults(call)?);
+    respond_with(call, run_at_once(call, json!(request), start).await?).await
+}
+
+async fn maintenance_spec(
+    call: &Call,
+    direction: MaintenanceDirection,
+    request: &api::NodeMaintenance,
+) -> ApiResult<WorkflowSpec> {
+    let NodeView { name: node, .. } = call.client.get(call.name()).await?;
+    let rules = to_rules(request.stop_instances, request.ignore_soft_errors);
+    Ok(WorkflowSpec::NodeMaintenance(NodeMaintenanceSpec { node, direction, rules }))
+}
+
+fn to_rules(stop_instances: api::StopInstances, ignore_soft_errors: bool) -> DepartureRules {
+    let stops = match stop_instances {
+        api::StopInstances::Never => StopPolicy::Never,
+        api::StopInstances::IfNeeded => StopPolicy::IfNeeded,
+        api::StopInstances::AvoidCopies => StopPolicy::AvoidCopies,
+    };
+    DepartureRules { stops, ignore_soft_errors }
+}
+
+fn to_departure(planned: PlannedDeparture) -> api::Departure {
+    let departure = &planned.departure;
+    api::Departure {
+        action: match departure {
+            Departure::Moves(guest_move) => match guest_move.method {
+                MoveMethod::Live => api::DepartureAction::MovesLive,
+                MoveMethod::Stopped => api::DepartureAction::MovesStopped,
+                MoveMethod::Start | MoveMethod::Restart { .. } => api::DepartureAction::Restarts,
+            },
+            Departure::Stops { .. } => api::DepartureAction::Stops,
+            Departure::Stays { .. } => api::DepartureAction::Stays,
+        },
+        node: departure.target().map(ToString::to_string),
+        copies_disks: matches!(departure, Departure::Moves(guest_move) if guest_move.copies_disks),
+        remark: departure.remark(),
+        duration_ms: planned.duration.0,
+        is_obstacle: planned.is_obstacle,
+        instance: planned.instance.into(),
+    }
 }
 
 pub(crate) async fn pause(call: Call) -> ApiResult<()> {
@@ -126,6 +200,8 @@ fn to_item(summary: WorkflowSummary) -> api::WorkflowItem {
             WorkflowKind::Balance => api::WorkflowKind::Balance,
             WorkflowKind::Squeeze => api::WorkflowKind::Squeeze,
             WorkflowKind::Maintenance => api::WorkflowKind::Maintenance,
+            WorkflowKind::NodeMaintenance => api::WorkflowKind::NodeMaintenance,
+            WorkflowKind::NodeReturn => api::WorkflowKind::NodeReturn,
             WorkflowKind::Upgrade => api::WorkflowKind::Upgrade,
             WorkflowKind::Repair => api::WorkflowKind::Repair,
             WorkflowKind::PowerOff => api::WorkflowKind::PowerOff,

@@ -75,25 +75,6 @@ pub(super) fn wrong_nodes(
     others.copied().filter(move |node_id| is_online(node_id) && runs_guest(node_id))
 }
 
-/// Whether a shutdown from inside the guest is allowed. It needs `user_shutdown` on the cluster,
-/// and on the instance too if its hypervisor has that parameter.
-fn allows_user_shutdown(state: &ClusterState, instance: &Instance) -> bool {
-    state.cluster.as_ref().is_none_or(|cluster| {
-        let params = || cluster.hvparams_of(instance);
-        cluster.settings.user_shutdown
-            && params().get("user_shutdown") != Some(ParamRef::Flag(false))
-    })
-}
-
-/// Whether the last recorded event of the current run is a shutdown from inside the guest. The
-/// node no longer reports such a guest after its daemon restarts.
-fn was_shut_down_inside(state: &ClusterState, instance: &Instance) -> bool {
-    let has_shut_down = state.last_transition(instance.uuid).is_some_and(|last| {
-        last.state == Some(GuestState::Shutdown) && last.epoch == instance.run_epoch
-    });
-    has_shut_down && allows_user_shutdown(state, instance)
-}
-
 /// Returns the last local override of the guest, if it still applies. It stops applying once a job
 /// has started the instance again.
 fn current_local_override<'a>(
@@ -152,7 +133,7 @@ pub(super) fn status(
         Err(_) => InstanceStatus::NodeDown,
         Ok(_) if wrong_nodes(state, live, instance).next().is_some() => InstanceStatus::WrongNode,
         Ok(Some(report)) if report.state == GuestState::Shutdown => {
-            down_status(instance, allows_user_shutdown(state, instance))
+            down_status(instance, state.allows_user_shutdown(instance))
         }
         Ok(Some(report)) if report.state == GuestState::Crashed => down_status(instance, false),
         // A migration stopped the guest, and no job continues it.
@@ -170,7 +151,7 @@ pub(super) fn status(
             AdminState::Up => InstanceStatus::Running,
             AdminState::Down | AdminState::Offline => InstanceStatus::ErrorUp,
         },
-        Ok(None) => down_status(instance, was_shut_down_inside(state, instance)),
+        Ok(None) => down_status(instance, state.was_shut_down_inside(instance)),
     };
     Some(status)
 }
@@ -181,7 +162,7 @@ fn last_status(state: &ClusterState, instance: &Instance) -> InstanceStatus {
     match (last.is_some_and(|last| !last.has_ended()), instance.admin_state) {
         (true, AdminState::Up) => InstanceStatus::Running,
         (true, _) => InstanceStatus::ErrorUp,
-        (false, _) => down_status(instance, was_shut_down_inside(state, instance)),
+        (false, _) => down_status(instance, state.was_shut_down_inside(instance)),
     }
 }
 

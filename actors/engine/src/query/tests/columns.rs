@@ -223,6 +223,7 @@ fn columns_of_a_node() {
         "master": true,
         "master_candidate": true,
         "offline": false,
+        "displaced_list": [],
         "drained": false,
         "vm_capable": true,
         "master_capable": true,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gantry_model::config::drills::is_drill_copy;
-use gantry_model::config::{AdminState, Instance, Node, NodeChange, NodeParams, NodeRole};
+use gantry_model::config::{Instance, Node, NodeChange, NodeParams, NodeRole};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::fencing::{
     AbsenceKind, ControllerProblem, Fenced, FencingChange, FencingRecord, Proof,
@@ -116,7 +116,7 @@ impl ClusterState {
     pub(super) fn protected_instances(&self, node: &Node) -> impl Iterator<Item = &Instance> {
         self.instances.values().map(AsRef::as_ref).filter(|instance: &&Instance| {
             instance.primary == node.uuid
-                && instance.admin_state == AdminState::Up
+                && self.should_run(instance)
                 && self.instance_blocker(instance).is_none()
         })
     }

@@ -1,7 +1,7 @@
 //! Plans the migrations from a machine that is shutting down.
 
+use gantry_model::config::Node;
 use gantry_model::config::drills::is_drill_copy;
-use gantry_model::config::{AdminState, Node};
 use gantry_model::fencing::ShutdownPolicy;
 use gantry_model::opcodes::{InstanceMigrate, NewJob, OpCommon, OpRequest, Precondition};
 use gantry_model::reasons::Reason;
@@ -31,7 +31,7 @@ impl ClusterState {
                 Some(other) => !other.offline && !other.is_unallocatable(),
                 None => instance.disk_template.is_reachable_everywhere(),
             };
-            if instance.admin_state != AdminState::Up || !has_target || is_drill_copy(instance) {
+            if !self.should_run(instance) || !has_target || is_drill_copy(instance) {
                 continue;
             }
             let name = instance.name.clone();

@@ -73,7 +73,7 @@ fn poll_until_timeout(fencing: &mut Fencing, log: &Log, answered: &[u8]) -> Vec<
 
 fn submitted_jobs(effects: Vec<FencingEffect>) -> Vec<NewJob> {
     match <[FencingEffect; 1]>::try_from(effects) {
-        Ok([FencingEffect::Submit { node, jobs }]) => {
+        Ok([FencingEffect::Submit { node, jobs, .. }]) => {
             assert_eq!(node.as_str(), "node2");
             jobs
         }
@@ -229,25 +229,6 @@ fn without_dependencies(job: &NewJob) -> NewJob {
     let mut job = job.clone();
     job.ops[0].common.depends.clear();
     job
-}
-
-#[test]
-fn instances_on_shared_storage_are_spread_over_the_remaining_nodes() {
-    let mut log = cluster();
-    log.apply_config(vec![ConfigDelta::InstanceRemove { instance: instance(1).uuid }]);
-    for number in 1..=4 {
-        let secondary = None;
-        let disk_template = DiskTemplate::SharedFile;
-        let shared = Instance { secondary, disk_template, ..mirrored_instance(number) };
-        log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(shared))]);
-    }
-    change_node(&mut log, 4, NodeChange::from_role(NodeRole::Drained));
-    let jobs = submitted_jobs(poll_until_timeout(&mut Fencing::default(), &log, &[3, 4]));
-    let targets = jobs.iter().filter_map(|job| match &job.ops[0].op {
-        OpCode::InstanceFailover(op) => op.target_node.as_ref().map(|node| node.to_string()),
-        _ => None,
-    });
-    assert_eq!(targets.collect::<Vec<_>>(), ["node1", "node3", "node1", "node3"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests of OP_INSTANCE_MIGRATE and its cleanup.
 
-use gantry_model::config::MirrorRole;
+use gantry_model::config::{AdminState, MirrorRole};
 use gantry_model::ids::RunEpoch;
 use gantry_model::jobs::steps::StepResult;
 use gantry_model::opcodes::OpCode;

@@ -25,6 +25,17 @@ pub(super) fn describe<'a>(
     info_of: &dyn Fn(NodeUuid) -> Option<&'a NodeInfo>,
     policy: &dyn Fn(Option<&NodeGroup>) -> InstancePolicy,
 ) -> described::Description {
+    describe_with_online(cluster, state, info_of, policy, &is_allocable)
+}
+
+/// Like [`describe`], but the caller decides which of the responding nodes count as online.
+pub(super) fn describe_with_online<'a>(
+    cluster: &Cluster,
+    state: &ClusterState,
+    info_of: &dyn Fn(NodeUuid) -> Option<&'a NodeInfo>,
+    policy: &dyn Fn(Option<&NodeGroup>) -> InstancePolicy,
+    is_online: &dyn Fn(&Node) -> bool,
+) -> described::Description {
     let mut order: Vec<&Arc<Node>> = state.nodes.values().collect();
     order.sort_by(|a, b| a.name.cmp(&b.name));
     let positions: BTreeMap<NodeUuid, usize> =
@@ -38,7 +49,7 @@ pub(super) fn describe<'a>(
     instances.sort_by(|a, b| a.name.cmp(&b.name));
     let promises = MemoryReservations::new(state);
     let node = |node: &&Arc<Node>| match info_of(node.uuid) {
-        Some(info) if is_allocable(node) => {
+        Some(info) if is_online(node) => {
             let pool = info.disk_pool(cluster);
             let defaults = state.defaults_in(node.group);
             let speed = defaults.map(|defaults| defaults.node_parameters(&node.ndparams).cpu_speed);

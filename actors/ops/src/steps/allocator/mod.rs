@@ -9,6 +9,7 @@
 
 mod answer;
 mod batch;
+pub(crate) mod capacity;
 mod description;
 pub(crate) mod reboot_planner;
 mod request;
@@ -112,8 +113,8 @@ pub(crate) fn unallocable_node_queries(
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
     let is_closed = |node: &&Arc<Node>| node.is_unallocatable() && !node.offline && node.vm_capable;
     let nodes = state.nodes.values().filter(is_closed);
-    let is_external = allocator != BUILT_IN;
-    nodes.filter(move |_| is_external).map(|node| (node.uuid, FactQuery::Node))
+    let is_needed = allocator != BUILT_IN;
+    nodes.filter(move |_| is_needed).map(|node| (node.uuid, FactQuery::Node))
 }
 
 /// Locks all nodes, because the selection is not known yet. Adding or removing a node needs the big
@@ -167,6 +168,11 @@ pub(crate) fn effective_allocator<'a>(named: Option<&'a String>, cluster: &'a Cl
     }
 }
 
+/// Whether an opcode with this choice of allocator runs an external program.
+pub(crate) fn is_external(named: Option<&String>, state: &ClusterState) -> bool {
+    state.cluster.as_ref().is_some_and(|cluster| effective_allocator(named, cluster) != BUILT_IN)
+}
+
 /// The query that runs an external allocator. `build_request` is only called if the allocator is
 /// external. If it fails there is no query, and the opcode's check reports the error.
 pub(crate) fn external_query<'a>(
@@ -174,10 +180,7 @@ pub(crate) fn external_query<'a>(
     state: &ClusterState,
     build_request: impl FnOnce() -> Result<AllocationRequest<'a>, Fault>,
 ) -> Vec<(NodeUuid, FactQuery)> {
-    let cluster = state.cluster.as_ref();
-    let is_external =
-        cluster.is_some_and(|cluster| effective_allocator(named, cluster) != BUILT_IN);
-    let request = is_external.then(build_request).and_then(Result::ok);
+    let request = is_external(named, state).then(build_request).and_then(Result::ok);
     request.and_then(|request| request.query()).into_iter().collect()
 }
 
@@ -196,6 +199,7 @@ pub(crate) enum RequestKind<'a> {
 }
 
 /// Instances that are evacuated together.
+#[derive(Clone)]
 pub(crate) struct Evacuation<'a> {
     pub(crate) instances: Vec<&'a Instance>,
     /// Which of their nodes they leave, if they stay in their group.

@@ -1,12 +1,14 @@
 //! Tests of the jobs that evacuations and batch creations submit.
 
+use gantry_model::config::DiskTemplate;
 use gantry_model::errors::FaultCode;
-use gantry_model::opcodes::OpCode;
+use gantry_model::opcodes::{InstanceCreate, OpCode};
 use serde_json::json;
 
-use crate::fixture::{Fixture, node_id};
+use crate::fixture::{Fixture, all_steps, node_id};
+use crate::samples::disks::with_kvm;
 use crate::samples::model::{batch, op, with_movable, with_rack};
-use crate::samples::{shutdown, with_mirrored};
+use crate::samples::{diskless, shutdown, with_mirrored};
 
 fn evacuate(mode: &str) -> OpCode {
     op("NODE_EVACUATE", json!({ "node_name": "node2", "mode": mode }))
@@ -51,8 +53,38 @@ fn a_guest_is_migrated_unless_it_is_stopped_or_its_node_is_offline() {
 // covers: O30
 #[test]
 fn nothing_moves_if_one_instance_cannot_be_evacuated() {
-    let text = Fixture::with_running().check_error(evacuate("all")).1;
-    assert!(text.contains("web1 (its disks exist only on its node)"), "{text}");
+    let mut fixture = Fixture::with_running();
+    fixture.seed += 1;
+    fixture.run(batch(&["movable"], 128));
+    let text = fixture.check_error(evacuate("all")).1;
+    assert!(text.contains("web1 (only KVM can copy"), "{text}");
+}
+
+#[test]
+fn local_disks_move_with_their_guest() {
+    let migrate = op("NODE_MIGRATE", json!({ "node_name": "node2" }));
+    for op in [evacuate("all"), migrate] {
+        let mut fixture = with_kvm(DiskTemplate::File);
+        assert_eq!(run_all(&mut fixture, op), ["OP_INSTANCE_MOVE"]);
+        assert_ne!(fixture.instance().primary, node_id(2));
+    }
+}
+
+#[test]
+fn the_recovery_of_a_dead_node_starts_what_it_can_and_lists_the_rest() {
+    let mut fixture = Fixture::with_running();
+    fixture.seed += 1;
+    let instance_name = "movable".parse().expect("a valid name");
+    fixture.run(InstanceCreate { instance_name, start: true, ..diskless() });
+    fixture.nodes.lose_power(node_id(2));
+    fixture.unreachable.insert(node_id(2));
+    fixture.change_node(2, |node| node.offline = true);
+    let op = evacuate("primary-only");
+    let steps = all_steps(&op, &fixture.check(&op).expect("one can start"));
+    let log = steps[0].log_message.as_deref().expect("it reports");
+    assert!(log.contains("web1 cannot move: its disks exist only on its node"), "{log}");
+    assert!(log.contains("no backup of it is known"), "{log}");
+    assert_eq!(run_all(&mut fixture, op), ["OP_INSTANCE_FAILOVER"]);
 }
 
 // covers: S146 S147

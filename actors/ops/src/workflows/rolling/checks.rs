@@ -5,13 +5,13 @@ use gantry_model::errors::Fault;
 use gantry_model::names::NodeName;
 use gantry_model::verify::{Code, VerifyReport};
 use gantry_model::workflows::{
-    GuestPolicy, RollingPreview, RollingSpec, WorkflowProblem, WorkflowProgress, WorkflowRecord,
-    WorkflowSpec,
+    RollingPreview, RollingSpec, WorkflowProblem, WorkflowProgress, WorkflowRecord, WorkflowSpec,
 };
 
-use super::guests::{Departure, plan_departures, unmovable_problem};
 use super::rounds::with_round_rules;
 use crate::verify::TASK_CODES;
+use crate::workflows::emptying::{describe, find_obstacles, guests_on, plan_departures};
+use crate::workflows::reporting::refusal;
 use crate::workflows::{Answer, StepInput};
 use crate::{format_names, node, wrong_input, wrong_state};
 
@@ -86,33 +86,23 @@ pub(in crate::workflows) fn preview(
     spec: &RollingSpec,
     input: &StepInput,
 ) -> Result<RollingPreview, Fault> {
-    let refuse = |problem: WorkflowProblem| {
-        wrong_state(format!("{}\n{}", problem.text, problem.hints.join("\n")))
-    };
     if let Some(Answer::Health(report)) = &input.answer
         && let Some(problem) = find_health_problem(report, &spec.ignored_errors)
     {
-        return Err(refuse(problem));
+        return Err(refusal(&problem));
     }
-    let mut preview = RollingPreview::default();
-    let mut unmovable = Vec::new();
-    for name in spec.nodes.iter().filter(|_| spec.guests != GuestPolicy::Stay) {
+    let mut departures = Vec::new();
+    for name in &spec.nodes {
+        let Some(rules) = spec.guests else { break };
         let leaving = [node::find(&input.state, name)?.uuid];
-        for (instance, departure) in plan_departures(input, spec.guests, &leaving) {
-            match departure {
-                Departure::Migrate => {}
-                Departure::Move(_) => preview.moved.push(instance.name.clone()),
-                Departure::Stop => preview.stopped.push(instance.name.clone()),
-                Departure::Impossible => unmovable.push(&instance.name),
-            }
-        }
+        departures.extend(plan_departures(input, rules, &leaving, guests_on(input, &leaving))?);
     }
-    if !unmovable.is_empty() {
-        return Err(refuse(unmovable_problem(&unmovable)));
+    if let Some(problem) = find_obstacles(input, &departures) {
+        return Err(refusal(&problem));
     }
     let pending: Vec<&str> = spec.nodes.iter().map(NodeName::as_str).collect();
-    preview.rounds = with_round_rules(spec, input, |rules| rules.plan_all_rounds(pending));
-    Ok(preview)
+    let rounds = with_round_rules(spec, input, |rules| rules.plan_all_rounds(pending));
+    Ok(RollingPreview { rounds, departures: describe(input, departures) })
 }
 
 /// Describes the errors of `gnt-cluster verify` whose codes are not in `ignored`, if there are any.

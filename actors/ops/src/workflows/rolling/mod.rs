@@ -2,7 +2,6 @@
 
 mod checks;
 mod commands;
-mod guests;
 mod phases;
 mod rounds;
 

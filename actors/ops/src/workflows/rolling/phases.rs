@@ -8,28 +8,29 @@ use std::collections::BTreeSet;
 use gantry_engine::state::{WorkflowStep, WorkflowStop};
 use gantry_model::config::{Node, NodeChange};
 use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::names::{InstanceName, NodeName, SecretName, join_names};
+use gantry_model::names::{NodeName, SecretName, join_names};
 use gantry_model::opcodes::{ClusterVerifyGroup, InstanceActivateDisks, Operation as _};
-use gantry_model::units::{Millis, Timestamp};
+use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 use gantry_model::workflows::{
-    AbortMode, DisplacedGuest, GuestPolicy, RollingPhase, RollingProgress, RollingSpec, RoundNode,
-    WorkflowEvent, WorkflowJob, WorkflowProblem, WorkflowProgress, WorkflowRecord,
+    AbortMode, Departure, DepartureRules, MoveMethod, RollingPhase, RollingProgress, RollingSpec,
+    RoundNode, WorkflowEvent, WorkflowJob, WorkflowProblem, WorkflowProgress, WorkflowRecord,
 };
 
 use super::checks::find_health_problem;
 use super::commands::{StepStatus, has_output, judge};
-use super::guests::{
-    Departure, departure_op, find_absent, guests_on, is_up, plan_departures, return_op,
-    unmovable_problem,
-};
 use super::rounds::{n_spare_voters, with_round_rules};
 use crate::format_names;
 use crate::workflows::action::POLL_INTERVAL;
+use crate::workflows::emptying::{
+    Departures, Outcome, check_departures, choose_next_master, find_obstacles, guests_on, is_up,
+    plan_departures, plan_returns, report_absent, submit_departures, submit_returns,
+};
 use crate::workflows::in_flight::{find_in_flight_jobs, wait_for_in_flight_jobs};
 use crate::workflows::reporting::{
-    add_cleanup_hints, cleanup_hint, find_job_failure, report_nodes,
+    add_cleanup_hints, find_job_failure, find_open_migration, last_job_end, report_nodes,
 };
 use crate::workflows::{Action, Answer, NodeRun, RunAnswer, StepInput, StepRequest};
 
@@ -43,9 +44,6 @@ const VERIFY_INTERVAL: Millis = Millis(3_000);
 /// Extra waiting time after a step's timeout: a timed-out command has ten seconds to exit, and the
 /// reply takes time too.
 const GRACE_PERIOD: Millis = Millis(20_000);
-
-/// How long after the end of its job a node may still report a guest that has stopped.
-const REPORT_DELAY_MAX: Millis = Millis(10_000);
 
 pub(in crate::workflows) fn step(
     record: &WorkflowRecord,
@@ -151,7 +149,9 @@ impl<'a> Round<'a> {
                 .hint("wait for them, or cancel them with `gnt-job cancel`");
             return self.pause(RollingPhase::Prepare, problem);
         }
-        if let Some(problem) = self.find_open_migration(&uuids) {
+        if self.spec.guests.is_some()
+            && let Some(problem) = find_open_migration(&self.input.state, &uuids)
+        {
             return self.pause(RollingPhase::Prepare, problem);
         }
         if !self.has_quorum_without(&due) {
@@ -165,7 +165,7 @@ impl<'a> Round<'a> {
             return self.pause(RollingPhase::Prepare, problem);
         }
         if self.input.state.master.is_some_and(|master| uuids.contains(&master)) {
-            if let Some(next) = self.choose_next_master() {
+            if let Some(next) = choose_next_master(self.input, &self.progress.pending) {
                 let text = format!("  Making {} the master", next.name);
                 let hand_over = Action::Ask(StepRequest::HandOver(next.uuid));
                 return Action::announce(self.record, text, hand_over);
@@ -183,80 +183,37 @@ impl<'a> Round<'a> {
         self.enter(RollingPhase::Run)
     }
 
-    /// After a failed migration, the guest may run on the target although that is not its primary.
-    fn find_open_migration(&self, nodes: &[NodeUuid]) -> Option<WorkflowProblem> {
-        if self.spec.guests == GuestPolicy::Stay {
-            return None;
-        }
-        let instance = self.input.state.instances.values().find(|instance| {
-            instance.unfinished_migration().is_some_and(|open| nodes.contains(&open.target))
-        })?;
-        let text = format!("instance {} may run on a node of this round", instance.name);
-        Some(WorkflowProblem::new(text).hint(cleanup_hint(instance)?))
+    fn rules(&self) -> DepartureRules {
+        self.spec.guests.unwrap_or_default()
     }
 
     fn evacuate(mut self, nodes: &[NodeUuid]) -> Action {
         let input = self.input;
-        let departures = plan_departures(input, self.spec.guests, nodes);
-        let names = |is_selected: fn(&Departure) -> bool| {
-            let selected = departures.iter().filter(|(_, departure)| is_selected(departure));
-            selected.map(|(instance, _)| &instance.name).collect::<Vec<&InstanceName>>()
+        let departures = match plan_departures(input, self.rules(), nodes, guests_on(input, nodes))
+        {
+            Ok(departures) => departures,
+            Err(fault) => {
+                return self.pause(RollingPhase::Prepare, WorkflowProblem::new(fault.message));
+            }
         };
-        let unmovable = names(|departure| *departure == Departure::Impossible);
-        if !unmovable.is_empty() {
-            return self.pause(RollingPhase::Prepare, unmovable_problem(&unmovable));
+        if let Some(problem) = find_obstacles(input, &departures) {
+            return self.pause(RollingPhase::Prepare, problem);
         }
-        let groups = [
-            ("Migrating", names(|departure| *departure == Departure::Migrate)),
-            (
-                "Moving with their disks:",
-                names(|departure| matches!(departure, Departure::Move(_))),
-            ),
-            ("Shutting down", names(|departure| *departure == Departure::Stop)),
-        ];
-        for (verb, instances) in groups {
-            if let Some(instances) = format_names(instances) {
-                self.step.info(format!("  {verb} {instances}"));
-            }
-        }
-        for (instance, departure) in &departures {
-            let Some(op) = departure_op(instance, departure) else { continue };
-            let Some(home) = input.state.nodes.get(&instance.primary) else { continue };
-            let is_stopped = *departure == Departure::Stop;
-            let displaced = &mut self.progress.displaced;
-            if let Some(known) = displaced.iter_mut().find(|guest| guest.instance == instance.uuid)
-            {
-                known.is_stopped = is_stopped;
-            } else {
-                let home = home.name.clone();
-                displaced.push(DisplacedGuest { instance: instance.uuid, home, is_stopped });
-            }
-            self.step.submit(instance.name.as_str(), vec![op]);
-        }
+        submit_departures(input, &departures, &mut self.progress.displaced, &mut self.step);
         self.enter(RollingPhase::Evacuating)
     }
 
-    /// Only the outcome matters: a user may have done the work of a job that has failed.
+    /// A guest that has arrived meanwhile had no job. The next evacuation takes it away.
     fn check_evacuation(self) -> Action {
         let step_idx = self.current_step();
         let due = self.progress.round.iter().filter(|node| Some(node.n_steps_done) == step_idx);
         let due = self.find_nodes(due.map(|node| &node.name));
         let uuids: Vec<NodeUuid> = due.iter().map(|node| node.uuid).collect();
-        let remaining = guests_on(self.input, &uuids).into_iter().map(|instance| &instance.name);
-        // A guest that has arrived meanwhile had no job. The next evacuation takes it away.
-        let jobs = &self.record.jobs;
-        let remaining =
-            remaining.filter(|name| jobs.iter().any(|job| job.subject == name.as_str()));
-        let Some(names) = format_names(remaining) else { return self.enter(RollingPhase::Prepare) };
-        if let Some(problem) = find_job_failure(self.record) {
-            let problem = add_cleanup_hints(problem, self.record, &self.input.state);
-            return self.pause(RollingPhase::Prepare, problem);
+        match check_departures(self.record, self.input, &guests_on(self.input, &uuids)) {
+            Outcome::Done => self.enter(RollingPhase::Prepare),
+            Outcome::Pending(action) => action,
+            Outcome::Failed(problem) => self.pause(RollingPhase::Prepare, problem),
         }
-        if !self.last_job_end().has_passed(REPORT_DELAY_MAX, self.input.now) {
-            return Action::Wait(POLL_INTERVAL);
-        }
-        let text = format!("these instances have not left their node: {names}");
-        self.pause(RollingPhase::Prepare, WorkflowProblem::new(text))
     }
 
     /// Starts the command where it has not started, and continues once it has ended everywhere.
@@ -342,7 +299,7 @@ impl<'a> Round<'a> {
     fn sync(mut self) -> Action {
         let input = self.input;
         let mut online = self.round_nodes();
-        online.retain(|node| !node.offline && self.spec.guests != GuestPolicy::Stay);
+        online.retain(|node| !node.offline && self.spec.guests.is_some());
         let mut names = Vec::new();
         for instance in input.state.instances.values() {
             let has_replica = online.iter().any(|node| instance.secondary == Some(node.uuid));
@@ -407,30 +364,36 @@ impl<'a> Round<'a> {
         if self.is_late(self.recovery_timeout()) {
             return self.pause(RollingPhase::Verify, problem);
         }
-        if !self.last_job_end().has_passed(VERIFY_INTERVAL, input.now) {
+        if !last_job_end(self.record).has_passed(VERIFY_INTERVAL, input.now) {
             return Action::Wait(VERIFY_INTERVAL);
         }
         self.submit_verification();
         Action::commit(self.into_step())
     }
 
+    /// A guest that has been shut down since it moved stays where it is.
+    fn plan_returns(&self) -> Result<Departures<'a>, Fault> {
+        let mut returns = plan_returns(self.input, self.rules(), &self.progress.displaced)?;
+        returns.retain(|(_, departure)| {
+            matches!(departure, Departure::Moves(planned) if planned.method != MoveMethod::Stopped)
+        });
+        Ok(returns)
+    }
+
     fn return_guests(mut self) -> Action {
-        let input = self.input;
-        let mut names = Vec::new();
-        for guest in &self.progress.displaced {
-            if let Some((instance, op)) = return_op(input, guest) {
-                self.step.submit(instance.name.as_str(), vec![op]);
-                names.push(&instance.name);
+        match self.plan_returns() {
+            Ok(returns) if submit_returns(self.input, &returns, &mut self.step) => {
+                self.enter(RollingPhase::Returning)
             }
+            Err(fault) if !self.is_forced() => {
+                self.pause(RollingPhase::Return, WorkflowProblem::new(fault.message))
+            }
+            Ok(_) | Err(_) => self.finish_round(),
         }
-        let Some(names) = format_names(names) else { return self.finish_round() };
-        self.step.info(format!("  Bringing back {names}"));
-        self.enter(RollingPhase::Returning)
     }
 
     fn check_return(self) -> Action {
-        let displaced = &self.progress.displaced;
-        let is_done = displaced.iter().all(|guest| return_op(self.input, guest).is_none());
+        let is_done = self.plan_returns().is_ok_and(|returns| returns.is_empty());
         match find_job_failure(self.record) {
             Some(problem) if !is_done && !self.is_forced() => {
                 let problem = add_cleanup_hints(problem, self.record, &self.input.state);
@@ -443,16 +406,7 @@ impl<'a> Round<'a> {
     fn finish_round(mut self) -> Action {
         let input = self.input;
         self.mark_round(false);
-        for guest in std::mem::take(&mut self.progress.displaced) {
-            let Some(instance) = find_absent(input, &guest) else { continue };
-            let name = &instance.name;
-            let node = input.state.name_of_node(instance.primary);
-            if guest.is_stopped {
-                self.step.warn(format!("  {name} is still shut down, on {node}"));
-            } else {
-                self.step.warn(format!("  {name} stays on {node} instead of {}", guest.home));
-            }
-        }
+        report_absent(input, &std::mem::take(&mut self.progress.displaced), &mut self.step);
         for node in std::mem::take(&mut self.progress.round) {
             if node.n_steps_done >= self.spec.steps.len() {
                 self.progress.pending.retain(|name| *name != node.name);
@@ -482,24 +436,6 @@ impl<'a> Round<'a> {
         n_leaving <= n_spare_voters(&members) || members.voters.len() == 1
     }
 
-    /// Prefers a voter, and one that is done, so that the master changes only once.
-    fn choose_next_master(&self) -> Option<&'a Node> {
-        let input = self.input;
-        let members = &input.members;
-        let mut candidates: Vec<&Node> = Vec::new();
-        for node in input.state.nodes.values() {
-            let is_able =
-                !has_name(&members.silent, &node.name) && !has_name(&members.keyless, &node.name);
-            if node.master_candidate && !node.offline && !node.in_maintenance && is_able {
-                candidates.push(node);
-            }
-        }
-        candidates.sort_by(|a, b| a.name.cmp(&b.name));
-        candidates.into_iter().min_by_key(|node| {
-            (!has_name(&members.voters, &node.name), self.progress.pending.contains(&node.name))
-        })
-    }
-
     /// The first step that has not succeeded on all nodes of the round.
     fn current_step(&self) -> Option<usize> {
         let n_done = self.progress.round.iter().map(|node| node.n_steps_done).min()?;
@@ -512,7 +448,7 @@ impl<'a> Round<'a> {
     }
 
     fn has_guests(&self, nodes: &[NodeUuid]) -> bool {
-        self.spec.guests != GuestPolicy::Stay && !guests_on(self.input, nodes).is_empty()
+        self.spec.guests.is_some() && !guests_on(self.input, nodes).is_empty()
     }
 
     fn find_nodes<'n>(&self, names: impl IntoIterator<Item = &'n NodeName>) -> Vec<&'a Node> {
@@ -563,11 +499,6 @@ impl<'a> Round<'a> {
 
     fn is_late(&self, timeout: Millis) -> bool {
         self.input.is_late(self.record, self.progress.since, timeout)
-    }
-
-    fn last_job_end(&self) -> Timestamp {
-        let outcomes = self.record.jobs.iter().filter_map(|job| job.outcome.as_ref());
-        outcomes.map(|outcome| outcome.at).max().unwrap_or_default()
     }
 
     fn into_step(self) -> WorkflowStep {

@@ -3,11 +3,12 @@
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::RaftMembers;
 use gantry_model::names::NodeName;
-use gantry_model::workflows::{GuestPolicy, RollingSpec};
+use gantry_model::workflows::{Departure, RollingSpec, StopPolicy};
 use gantry_placement::reboot::NonRedundantMoves;
 
 use crate::steps::allocator::reboot_planner::RebootPlanner;
 use crate::workflows::StepInput;
+use crate::workflows::emptying::{guests_on, plan_departures};
 
 /// Calls `decide` with the rules that hold in the cluster now.
 pub(super) fn with_round_rules<T>(
@@ -16,7 +17,7 @@ pub(super) fn with_round_rules<T>(
     decide: impl FnOnce(&RoundRules<'_>) -> T,
 ) -> T {
     let state = &input.state;
-    let copies_disks = spec.guests == GuestPolicy::Migrate;
+    let copies_disks = spec.guests.is_some_and(|rules| rules.stops != StopPolicy::AvoidCopies);
     let moves = if copies_disks { NonRedundantMoves::All } else { NonRedundantMoves::Shared };
     let info_of = |node: NodeUuid| input.report_of(node).map(|report| &report.info);
     // Without a planner, every node gets a round of its own.
@@ -33,7 +34,26 @@ pub(super) fn with_round_rules<T>(
         local_node: spec.last_node.as_ref().map(NodeName::as_str),
         n_max: spec.n_parallel,
         largest_reboot_group: &largest_reboot_group,
+        can_empty_together: &|names| can_empty_together(spec, input, names),
     })
+}
+
+/// Whether each guest that could move off its node alone still can. Reboot groups are formed
+/// without soft limits.
+fn can_empty_together(spec: &RollingSpec, input: &StepInput, names: &[String]) -> bool {
+    let Some(rules) = spec.guests else { return true };
+    let count_unmoved = |nodes: &[NodeUuid]| {
+        let departures = plan_departures(input, rules, nodes, guests_on(input, nodes));
+        let departures = departures.unwrap_or_default().into_iter();
+        departures.filter(|(_, departure)| !matches!(departure, Departure::Moves(_))).count()
+    };
+    let nodes = input.state.nodes.values();
+    let nodes = nodes.filter(|node| names.iter().any(|name| name == node.name.as_str()));
+    let nodes: Vec<NodeUuid> = nodes.map(|node| node.uuid).collect();
+    match count_unmoved(&nodes) {
+        0 => true,
+        together => together <= nodes.iter().map(|node| count_unmoved(&[*node])).sum(),
+    }
 }
 
 /// The constraints on which nodes may share a round.
@@ -45,6 +65,7 @@ pub(super) struct RoundRules<'a> {
     pub(super) n_max: usize,
     /// Returns the largest subset of the given nodes whose guests all fit elsewhere. May be empty.
     pub(super) largest_reboot_group: &'a dyn Fn(&[&str]) -> Vec<String>,
+    pub(super) can_empty_together: &'a dyn Fn(&[String]) -> bool,
 }
 
 /// Returns how many more voters may be down without losing the quorum.
@@ -74,6 +95,9 @@ impl RoundRules<'_> {
             fits
         });
         round.truncate(self.n_max);
+        while round.len() > 1 && !(self.can_empty_together)(&round) {
+            round.pop();
+        }
         if round.is_empty() { vec![first.to_owned()] } else { round }
     }
 
@@ -110,6 +134,9 @@ mod tests {
             local_node: Some(own),
             n_max,
             largest_reboot_group: &together,
+            can_empty_together: &|names| {
+                names.iter().filter(|name| name.ends_with('?')).count() < 2
+            },
         };
         let rounds = rules.plan_all_rounds(nodes.split(' ').collect());
         rounds.iter().map(|round| round.join(" ")).collect::<Vec<_>>().join(", ")
@@ -128,6 +155,11 @@ mod tests {
     #[test]
     fn nodes_that_fit_no_group_go_alone() {
         assert_eq!(rounds("a b! c! d e", "m", "m", 9), "a, d e, b!, c!");
+    }
+
+    #[test]
+    fn a_round_shrinks_until_its_guests_fit_elsewhere() {
+        assert_eq!(rounds("a b c? d? e", "m", "m", 9), "a, b c?, d? e");
     }
 
     #[test]

@@ -1,17 +1,74 @@
-import { action } from "../../actions/action";
-import type { Node } from "../../api/types";
-import { link } from "../../format";
+import { type FormProps, action } from "../../actions/action";
+import type { Node, NodeMaintenance } from "../../api/types";
+import { commas, link } from "../../format";
 import { useNames } from "../../forms/options";
+import { Departures } from "./departures";
+
+const STOP_POLICIES = [
+  ["never", "None"],
+  ["if_needed", "Those that cannot move while they run"],
+  ["avoid_copies", "Also those with local disks, instead of copying these"],
+] as const;
+
+function Rules({ Field }: Pick<FormProps<NodeMaintenance>, "Field">) {
+  return (
+    <>
+      <Field.Select
+        name="stop_instances"
+        label="Guests that may be shut down"
+        options={STOP_POLICIES}
+      />
+      <Field.Check
+        name="ignore_soft_errors"
+        label="Accept conflicts"
+        hint="Exclusion tags, N+1 and policy ratios are violated if no better node has room."
+      />
+    </>
+  );
+}
+
+export const beginMaintenance = (node_name: string) =>
+  action("begin_maintenance", {
+    verb: "Take out of service",
+    title: `Take ${node_name} out of service`,
+    path: { node_name },
+    values: { stop_instances: "never" },
+    Form: ({ Field, values }) => (
+      <>
+        <p className="wide">
+          The node gets no new instances. Its own leave it until you return it to service.
+        </p>
+        <Rules Field={Field} />
+        <Departures node_name={node_name} rules={values} />
+      </>
+    ),
+    destination: (_, workflow) => link("workflows", workflow.id),
+  });
+
+export const endMaintenance = ({ name, role, displaced_instances }: Node) =>
+  action("end_maintenance", {
+    verb: role === "drained" ? "Return to service" : "Bring instances back",
+    title: `Return ${name} to service`,
+    path: { node_name: name },
+    values: { stop_instances: "never" },
+    Form: ({ Field }) => (
+      <>
+        <p className="wide">These instances come back: {commas(displaced_instances)}.</p>
+        <Rules Field={Field} />
+      </>
+    ),
+    destination: (_, workflow) => link("workflows", workflow.id),
+  });
 
 export const evacuate = (node_name: string) =>
   action("evacuate_node", {
-    verb: "Take out of service",
-    title: `Take ${node_name} out of service`,
+    verb: "Evacuate",
+    title: `Empty ${node_name} for good`,
     path: { node_name },
     Form: ({ Field }) => (
       <>
         <p className="wide">
-          The node gets no new instances, and its instances move to other nodes.
+          The node gets no new instances. Its own move to other nodes, and do not come back.
         </p>
         <Field.Check
           name="move_replicas"
@@ -30,7 +87,8 @@ export const recover = (node_name: string) =>
     Form: ({ Field }) => (
       <>
         <p className="wide">
-          Gantry marks the node offline and starts its instances on other nodes.
+          Gantry marks the node offline and starts its instances on other nodes. The plan lists
+          those that cannot start.
         </p>
         <p className="notice wide">
           If the machine is still running, its guests run twice and destroy their disks.
@@ -90,14 +148,11 @@ export const rollingReboot = (nodes: string[]) =>
   action("start_rolling_reboot", {
     verb: nodes.length ? "Reboot" : "Reboot nodes",
     title: "Reboot nodes in turn",
-    values: { nodes },
+    values: { nodes, stop_instances: "never" },
     Form: ({ Field }) => (
       <>
         <Field.Checks name="nodes" label="Nodes" options={useNames("list_nodes")} />
-        <Field.Check
-          name="stop_local_instances"
-          label="Stop instances with local disks, instead of copying them"
-        />
+        <Rules Field={Field} />
       </>
     ),
     warning: "Gantry empties each node, reboots it, and brings its instances back.",

@@ -8,7 +8,9 @@ import { Usage } from "../../components/usage";
 import { commas, count } from "../../format";
 import { useClusterRight } from "../../session";
 import {
+  beginMaintenance,
   drain,
+  endMaintenance,
   evacuate,
   makeMaster,
   markOffline,
@@ -71,17 +73,23 @@ function Controls({ node }: { node: Node }) {
   const isInService = role !== "drained" && role !== "offline";
   const isAlive = node.is_connected && role !== "offline";
   const hasInstances = node.primary_instances > 0;
+  const isAwaited = isAlive && node.displaced_instances.length > 0;
   return (
     <>
       {!isAlive && (role !== "offline" || hasInstances) && (
         <ActionButton action={recover(name)} isMain />
       )}
-      {isAlive && (isInService || hasInstances) && <ActionButton action={evacuate(name)} />}
-      {!isInService && <ActionButton action={returnToService(node)} />}
+      {isAlive && (isInService || hasInstances) && <ActionButton action={beginMaintenance(name)} />}
+      {isAwaited ? (
+        <ActionButton action={endMaintenance(node)} />
+      ) : (
+        !isInService && <ActionButton action={returnToService(node)} />
+      )}
       <ActionMenu
         actions={[
           isAlive && rollingReboot([name]),
           isAlive && role === "candidate" && makeMaster(name),
+          isAlive && role !== "master" && evacuate(name),
           isInService && role !== "master" && drain(name),
           role !== "offline" && role !== "master" && markOffline(name),
           role !== "master" && removeNode(name),

@@ -1,8 +1,16 @@
 //! The routes for nodes, groups, networks and the firewall.
 
-use super::{PERIOD, READ, READ_SOME, WRITE, operation};
-use crate::routes::{Mode, Route};
-use crate::v3::{firewall, groups, networks, nodes, usage};
+use super::{PERIOD, READ, READ_SOME, WRITE, choice, operation};
+use crate::routes::{Argument, ArgumentKind, Mode, REASON, Route, argument};
+use crate::v3::{firewall, groups, networks, nodes, usage, workflows};
+
+const STOP_INSTANCES: Argument =
+    choice::<gantry_api::StopInstances>("stop_instances", "The default is `never`.");
+const IGNORE_SOFT_ERRORS: Argument = argument(
+    "ignore_soft_errors",
+    ArgumentKind::Flag,
+    "Accept violations of exclusion tags, N+1 and policy ratios.",
+);
 
 pub(super) fn node_routes() -> Vec<Route> {
     vec![
@@ -17,8 +25,20 @@ pub(super) fn node_routes() -> Vec<Route> {
             .summary("Remove an empty node")
             .submits(nodes::delete),
         operation("evacuate_node", "POST /3/nodes/{node_name}/evacuate", WRITE)
-            .summary("Take a node out of service")
+            .summary("Empty a node for good")
             .submits(nodes::evacuate),
+        operation("plan_maintenance", "GET /3/nodes/{node_name}/maintenance", READ)
+            .summary("Show what its maintenance would do to each instance")
+            .answers(workflows::plan_maintenance)
+            .with_arguments(&[STOP_INSTANCES, IGNORE_SOFT_ERRORS]),
+        operation("begin_maintenance", "POST /3/nodes/{node_name}/maintenance", WRITE)
+            .summary("Take a node out of service")
+            .takes_body(workflows::begin_maintenance)
+            .with_arguments(&[REASON]),
+        operation("end_maintenance", "POST /3/nodes/{node_name}/end-maintenance", WRITE)
+            .summary("Return a node to service, and bring its instances back")
+            .takes_body(workflows::end_maintenance)
+            .with_arguments(&[REASON]),
         operation("recover_node", "POST /3/nodes/{node_name}/recover", WRITE)
             .summary("Restart the instances of a dead node")
             .submits(nodes::recover)

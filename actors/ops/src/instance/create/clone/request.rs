@@ -10,7 +10,6 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::{DiskRequest, InstanceClone, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::RawHvParams;
-use gantry_model::tags::HOME_TAG_PREFIX;
 
 use crate::instance::create::{disks, mirrored};
 use crate::steps::exports::config::merge_nic;
@@ -49,8 +48,6 @@ pub(super) fn build(
         )));
     }
     let nics = if has_nics(op) { nic_requests(op, state, source)? } else { Vec::new() };
-    // A maintenance of the source's node would otherwise move the clone there.
-    let tags = source.tags.iter().filter(|tag| !tag.starts_with(HOME_TAG_PREFIX));
     let mut request = InstanceCreate {
         disks: source.disks.iter().map(|disk| disk_request(op, template, disk)).collect(),
         nics,
@@ -61,7 +58,7 @@ pub(super) fn build(
         os_type: Some(source.os.clone()).filter(|os| !os.is_empty()),
         osparams: source.osparams.clone(),
         osparams_private: source.osparams_private.clone(),
-        tags: tags.cloned().collect(),
+        tags: source.tags.clone(),
         settings: Some(inherited_settings(source)).filter(|settings| !settings.is_empty()),
         ..base(op, template)
     };

@@ -1,0 +1,99 @@
+//! Combines the method of each move with its target.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Instance, Node};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{GroupUuid, NodeUuid};
+use gantry_model::names::NodeName;
+use gantry_model::workflows::{Departure, DepartureRules, GuestMove, MoveMethod, StopPolicy};
+
+use super::method::{Reports, find_method, has_local_disks, is_on_dead_node};
+use crate::steps::allocator::capacity::Capacity;
+use crate::steps::{cdrom, guest};
+
+/// Plans one instance after the other. Each takes resources that later ones cannot have.
+pub(crate) struct Planner<'a> {
+    state: &'a ClusterState,
+    reports: Reports<'a>,
+    rules: DepartureRules,
+    capacity: Capacity<'a>,
+}
+
+/// Running guests come first, and among them those that can only go to their secondary node.
+/// Otherwise the order stays as it is.
+pub(crate) fn sort_for_planning(state: &ClusterState, instances: &mut [&Instance]) {
+    instances.sort_by_key(|instance| (!state.should_run(instance), instance.secondary.is_none()));
+}
+
+impl<'a> Planner<'a> {
+    /// No instance will go to one of the `leaving` nodes.
+    pub(crate) fn new(
+        state: &'a ClusterState,
+        reports: Reports<'a>,
+        rules: DepartureRules,
+        leaving: &[NodeUuid],
+    ) -> Result<Self, Fault> {
+        let capacity = Capacity::new(state, &|node| reports.node(node), leaving)?;
+        Ok(Self { state, reports, rules, capacity })
+    }
+
+    /// Plans a move to another node of the instance's group.
+    pub(crate) fn plan(&mut self, instance: &Instance) -> Departure {
+        self.plan_to_groups(instance, self.state.group_of(instance.primary).as_slice())
+    }
+
+    /// Plans a move to a node of one of these groups.
+    pub(crate) fn plan_to_groups(
+        &mut self,
+        instance: &Instance,
+        groups: &[GroupUuid],
+    ) -> Departure {
+        let accepts_conflicts = self.rules.ignore_soft_errors;
+        self.plan_with(instance, |capacity| {
+            let is_eligible = |node: &Node| groups.contains(&node.group);
+            let choice = capacity.place(instance, &is_eligible, accepts_conflicts);
+            let choice = choice.map_err(|error| error.to_string())?;
+            Ok((choice.node.name.clone(), choice.conflict))
+        })
+    }
+
+    /// Plans a move to a node that somebody else has chosen. Its job checks whether it fits.
+    pub(crate) fn plan_to_node(&mut self, instance: &Instance, target: &NodeName) -> Departure {
+        self.plan_with(instance, |capacity| {
+            let _only_for_later_instances =
+                capacity.place(instance, &|node| node.name == *target, true);
+            Ok((target.clone(), None))
+        })
+    }
+
+    /// `choose` returns the target and its conflict, or why there is no target.
+    fn plan_with(
+        &mut self,
+        instance: &Instance,
+        choose: impl FnOnce(&mut Capacity<'a>) -> Result<(NodeName, Option<String>), String>,
+    ) -> Departure {
+        let method = find_method(self.state, self.reports, self.rules.stops, instance);
+        let planned = method.map_err(|obstacle| obstacle.to_string()).and_then(|method| {
+            let (target, conflict) = choose(&mut self.capacity)?;
+            if matches!(method, MoveMethod::Start | MoveMethod::Restart { .. }) {
+                check_isos(self.state, instance, &target).map_err(|fault| fault.message)?;
+            }
+            Ok(GuestMove { target, method, copies_disks: has_local_disks(instance), conflict })
+        });
+        let can_stop = self.rules.stops != StopPolicy::Never
+            && !is_on_dead_node(self.state, instance)
+            && self.reports.is_up(self.state, instance);
+        match planned {
+            Ok(guest_move) => Departure::Moves(guest_move),
+            Err(reason) if can_stop => Departure::Stops { reason },
+            Err(reason) => Departure::Stays { reason },
+        }
+    }
+}
+
+/// A guest that boots needs the ISO that it boots from. One that migrates has its ISOs already.
+fn check_isos(state: &ClusterState, instance: &Instance, target: &NodeName) -> Result<(), Fault> {
+    let Some(node) = state.node_by_name(target) else { return Ok(()) };
+    let Ok(mut spec) = guest::spec_for_target(state, instance, node) else { return Ok(()) };
+    cdrom::prepare_start(state, &mut spec, node).map(drop)
+}

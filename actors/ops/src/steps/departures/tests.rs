@@ -1,0 +1,83 @@
+//! Tests of the planner's rules, with the answers that an evacuation gets from the nodes.
+
+use gantry_model::config::DiskTemplate;
+use gantry_model::rpc::report::GuestState;
+use gantry_model::workflows::{DepartureRules, StopPolicy};
+use serde_json::json;
+
+use super::{Planner, Reports};
+use crate::fixture::{Fixture, node_id};
+use crate::samples::disks::{snapshot_op, with_kvm};
+use crate::samples::model::{modify, op, with_movable};
+use crate::samples::with_mirrored;
+
+/// The plan for `web1`, which is on node 2.
+fn plan(fixture: &Fixture, stops: StopPolicy) -> String {
+    let facts = fixture
+        .collect_facts(&op("NODE_MIGRATE", json!({ "node_name": "node2" })))
+        .expect("it exists");
+    let rules = DepartureRules { stops, ignore_soft_errors: false };
+    let planner = Planner::new(&fixture.state, Reports::Asked(&facts), rules, &[node_id(2)]);
+    let departure = planner.expect("a valid cluster").plan(fixture.instance());
+    let remark = departure.remark().map(|remark| format!(": {remark}"));
+    departure.summary() + &remark.unwrap_or_default()
+}
+
+fn assert_plan(fixture: &Fixture, stops: StopPolicy, expected: &str) {
+    let found = plan(fixture, stops);
+    assert!(found.starts_with(expected), "{found}");
+}
+
+#[test]
+fn permission_to_stop_leaves_a_guest_alone_that_can_move_with_its_disks() {
+    let fixture = with_kvm(DiskTemplate::File);
+    assert_plan(&fixture, StopPolicy::IfNeeded, "moves live, with its disks");
+    assert_plan(&fixture, StopPolicy::AvoidCopies, "stops: its disks are local");
+}
+
+#[test]
+fn a_guest_with_snapshots_of_local_disks_stays_or_stops() {
+    let mut fixture = with_kvm(DiskTemplate::File);
+    fixture.run(snapshot_op("TAKE", "old"));
+    assert_plan(&fixture, StopPolicy::Never, "stays: its snapshots");
+    assert_plan(&fixture, StopPolicy::IfNeeded, "stops: its snapshots");
+}
+
+#[test]
+fn a_guest_that_cannot_migrate_restarts_elsewhere_only_with_permission() {
+    let mut fixture = with_mirrored();
+    fixture.nodes.guests.values_mut().for_each(|guest| guest.state = GuestState::IoError);
+    assert_plan(&fixture, StopPolicy::Never, "stays: it is paused after a disk error");
+    assert_plan(&fixture, StopPolicy::IfNeeded, "moves and restarts: it is paused");
+}
+
+#[test]
+fn a_guest_that_has_crashed_starts_on_its_new_node() {
+    let mut fixture = with_mirrored();
+    fixture.nodes.guests.values_mut().for_each(|guest| guest.state = GuestState::Crashed);
+    assert_plan(&fixture, StopPolicy::Never, "moves and starts");
+}
+
+#[test]
+fn a_mirrored_guest_stays_if_its_secondary_node_is_drained() {
+    let mut fixture = with_mirrored();
+    fixture.change_node(3, |node| node.drained = true);
+    assert_plan(&fixture, StopPolicy::Never, "stays: its secondary node node3 is not in service");
+}
+
+#[test]
+fn a_guest_needs_a_node_with_its_minmem() {
+    let mut fixture = with_movable();
+    fixture.run(modify(json!({ "beparams": { "minmem": 512, "maxmem": 1024 } })));
+    fixture.info.memory_free.0 = 600;
+    assert_plan(&fixture, StopPolicy::Never, "moves live: it may get less than its maxmem");
+    fixture.info.memory_free.0 = 500;
+    assert_plan(&fixture, StopPolicy::Never, "stays: node1, node3: too little memory");
+}
+
+#[test]
+fn local_disks_need_space_in_the_pool_of_their_template() {
+    let mut fixture = with_kvm(DiskTemplate::Plain);
+    fixture.info.pools.iter_mut().for_each(|pool| pool.free.0 = 1);
+    assert_plan(&fixture, StopPolicy::Never, "stays: too little disk space on node1, node3");
+}
