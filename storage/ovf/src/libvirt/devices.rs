@@ -28,11 +28,18 @@ pub(super) fn read(
     let boot_order = |disk: Element<'_>| number(disk.child("boot"), "order").unwrap_or(u8::MAX);
     if let Some(boot_index) = (0..disks.len()).min_by_key(|index| boot_order(disks[*index])) {
         choose_disk_type(devices, &disks, bus(disks[boot_index]), machine);
-        for (position, disk) in (0..).zip(&disks) {
-            let boots = position as usize == boot_index;
+        // An instance boots from its first disk. Each disk still keeps its place on the bus.
+        let mut ordered: Vec<(u32, Element<'_>)> = (0..).zip(disks.iter().copied()).collect();
+        ordered[..=boot_index].rotate_right(1);
+        if boot_index > 0 {
+            let name = target_name(disks[boot_index]);
+            machine.changes.push(format!("Disk {name:?} boots, so it becomes disk 0"));
+        }
+        for (position, disk) in ordered {
+            let boots = machine.disks.is_empty();
             read_disk(
-                *disk,
-                Attachment { position, pci: pci_address(*disk), boots },
+                disk,
+                Attachment { position, pci: pci_address(disk), boots },
                 files,
                 machine,
             )?;
@@ -50,6 +57,21 @@ pub(super) fn read(
         }
     }
     Ok(())
+}
+
+/// Lists the loss if the domain tries another kind of device before its disks.
+pub(super) fn check_boot_device(domain: Element<'_>, machine: &mut Machine) {
+    let devices = domain.child("devices").children();
+    let ordered =
+        devices.filter_map(|device| Some((number(device.child("boot"), "order")?, device)));
+    let first = match ordered.min_by_key(|(order, _)| *order) {
+        Some((_, device)) if is_hard_disk(device) => None,
+        Some((_, device)) => device.attribute("device").or(Some(device.name())),
+        None => domain.child("os").child("boot").attribute("dev").filter(|kind| *kind != "hd"),
+    };
+    if let Some(kind) = first {
+        machine.changes.push(format!("The guest boots from its disk, and no longer from {kind:?}"));
+    }
 }
 
 fn is_hard_disk(device: Element<'_>) -> bool {
@@ -135,7 +157,7 @@ fn read_disk(
     let device_id = DeviceLabel::try_from(format!("drive-scsi{}", address.join("-"))).ok();
     let device_id = device_id.filter(|_| bus(disk) == "scsi" && serial.is_none());
     let device = DiskDevice { attachment, serial, device_id };
-    machine.stored.insert(format!("disk{}", attachment.position), json!(device).to_string());
+    machine.stored.insert(format!("disk{}", machine.disks.len() - 1), json!(device).to_string());
     Ok(())
 }
 

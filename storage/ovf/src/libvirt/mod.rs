@@ -75,6 +75,7 @@ pub(crate) fn read(text: &str, files: &DomainFiles<'_>) -> Result<Machine, Domai
     }
     machine.stored.insert("board".to_owned(), json!(board).to_string());
     devices::read(domain.child("devices"), files, &mut machine)?;
+    devices::check_boot_device(domain, &mut machine);
     firmware::read(domain, files, &mut machine)?;
 
     for other in domain.children().filter(|child| !KNOWN_SETTINGS.contains(&child.name())) {

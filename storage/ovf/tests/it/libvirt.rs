@@ -70,3 +70,27 @@ fn a_disk_that_qemu_has_open_is_refused() {
     fixture.run_shell("kill $(cat pid)");
     assert!(result.unwrap_err().to_string().contains("another program has it open"));
 }
+
+#[test]
+fn the_disk_that_boots_comes_first_and_keeps_its_address() {
+    let mut fixture = with_domain();
+    fixture.write("in/system.img", vec![9; 1 << 20]);
+    let system = "<disk type='file' device='disk'><source file='/images/system.img'/>\
+        <target dev='vdb' bus='virtio'/><boot order='1'/>\
+        <address type='pci' bus='0x00' slot='0x09' function='0x0'/></disk></devices>";
+    fixture.edit("in/shop.xml", "</devices>", system);
+    let export = fixture.run(IMPORT).unwrap();
+    assert!(fs::read(export.join("disk0.raw")).unwrap() == vec![9; 1 << 20]);
+    let config = read_config(&export);
+    let stored = |key| config.get("gantry_machine", key).unwrap();
+    assert!(stored("disk0").contains(r#""position":1,"pci":9"#), "{}", stored("disk0"));
+    assert!(stored("disk1").contains("root1"));
+}
+
+#[test]
+fn a_boot_from_the_network_is_listed_as_lost() {
+    let mut fixture = with_domain();
+    fixture.edit("in/shop.xml", "</interface>", "<boot order='1'/></interface>");
+    fixture.run(IMPORT).unwrap();
+    assert!(fixture.changes.iter().any(|change| change.contains("no longer from \"interface\"")));
+}
