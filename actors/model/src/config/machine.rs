@@ -119,6 +119,12 @@ pub struct Board {
 }
 
 impl Board {
+    /// The slot of the graphics card. QEMU creates it right after the chipset, so it cannot move.
+    #[must_use]
+    pub fn graphics_slot(is_q35: bool) -> u8 {
+        if is_q35 { 1 } else { 2 }
+    }
+
     /// The board of a guest that Ganeti starts. QEMU gives the controllers their slots in the order
     /// of the command line.
     pub fn for_ganeti() -> Self {

@@ -117,8 +117,7 @@ fn check_builtin_slots(machine: &Machine, params: &KvmParams) -> Result<(), HvEr
         let accepted = format!("another chipset, because the machine has a device in slot {slot}");
         return Err(invalid("machine_version", &params.machine_version, &accepted));
     }
-    // QEMU creates the card right after the chipset, in the first free slot.
-    let card_slot = if is_q35(params) { 1 } else { 2 };
+    let card_slot = Board::graphics_slot(is_q35(params));
     let card = params.vga.unwrap_or(GraphicsCard::Std);
     if card != GraphicsCard::None && is_used(card_slot) {
         let accepted = format!("none, because the machine has another device in slot {card_slot}");

@@ -1,7 +1,9 @@
 //! The disks, interfaces and other devices of a domain.
 
 use gantry_model::config::exports::Section;
-use gantry_model::config::machine::{Attachment, DeviceLabel, DiskDevice, NicDevice};
+use gantry_model::config::machine::{
+    Attachment, Board, DeviceLabel, DiskDevice, NicDevice, PciAddress,
+};
 use gantry_model::params::NicType;
 use serde_json::json;
 
@@ -17,6 +19,8 @@ const KNOWN_DEVICES: &[&str] = &[
     "emulator", "controller", "interface", "serial", "console", "input", "audio", "memballoon",
     "rng", "tpm",
 ];
+
+const GRAPHICS_CARD: &str = "The graphics card";
 
 pub(super) fn read(
     devices: Element<'_>,
@@ -57,6 +61,30 @@ pub(super) fn read(
         }
     }
     Ok(())
+}
+
+/// Leaves the graphics card out if a device that is kept has its slot. The guest could not start.
+pub(super) fn check_graphics_slot(
+    devices: Element<'_>,
+    board: &Board,
+    is_q35: bool,
+    machine: &mut Machine,
+) {
+    let slot = Board::graphics_slot(is_q35);
+    let mut used: Vec<PciAddress> = board.controllers.values().copied().collect();
+    used.extend(board.bridges.iter().map(|bridge| bridge.address));
+    let kept =
+        devices.children().filter(|device| is_hard_disk(*device) || device.name() == "interface");
+    used.extend(kept.filter_map(pci_address));
+    let has_card = machine.hv_params.get("vga").is_some_and(|card| card != "none");
+    if has_card && used.contains(&PciAddress::Slot(slot)) {
+        machine.set_kvm("vga", "none");
+        machine.changes.retain(|change| !change.starts_with(GRAPHICS_CARD));
+        machine.changes.push(format!(
+            "{GRAPHICS_CARD} is left out, because another device has slot {slot}; use the \
+             serial console"
+        ));
+    }
 }
 
 /// Lists the loss if the domain tries another kind of device before its disks.
@@ -228,7 +256,7 @@ fn read_other_device(device: Element<'_>, machine: &mut Machine) {
         "video" => {
             machine.set_kvm("vga", "std");
             if model != "vga" {
-                machine.changes.push(format!("The graphics card {model:?} becomes a plain VGA"));
+                machine.changes.push(format!("{GRAPHICS_CARD} {model:?} becomes a plain VGA"));
             }
         }
         "graphics" => {

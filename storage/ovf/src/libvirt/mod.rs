@@ -75,6 +75,8 @@ pub(crate) fn read(text: &str, files: &DomainFiles<'_>) -> Result<Machine, Domai
     }
     machine.stored.insert("board".to_owned(), json!(board).to_string());
     devices::read(domain.child("devices"), files, &mut machine)?;
+    let is_q35 = model.contains("q35");
+    devices::check_graphics_slot(domain.child("devices"), &board, is_q35, &mut machine);
     devices::check_boot_device(domain, &mut machine);
     firmware::read(domain, files, &mut machine)?;
 

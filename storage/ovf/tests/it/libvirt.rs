@@ -83,7 +83,7 @@ fn the_disk_that_boots_comes_first_and_keeps_its_address() {
     assert!(fs::read(export.join("disk0.raw")).unwrap() == vec![9; 1 << 20]);
     let config = read_config(&export);
     let stored = |key| config.get("gantry_machine", key).unwrap();
-    assert!(stored("disk0").contains(r#""position":1,"pci":9"#), "{}", stored("disk0"));
+    assert!(stored("disk0").contains(r#""pci":{"slot":9},"position":1"#), "{}", stored("disk0"));
     assert!(stored("disk1").contains("root1"));
 }
 
@@ -93,4 +93,16 @@ fn a_boot_from_the_network_is_listed_as_lost() {
     fixture.edit("in/shop.xml", "</interface>", "<boot order='1'/></interface>");
     fixture.run(IMPORT).unwrap();
     assert!(fixture.changes.iter().any(|change| change.contains("no longer from \"interface\"")));
+}
+
+#[test]
+fn a_graphics_card_whose_slot_is_taken_is_listed_as_lost() {
+    let mut fixture = with_domain();
+    let devices = "<video><model type='qxl'/></video><rng model='virtio'>\
+        <address type='pci' bus='0x00' slot='0x01' function='0x0'/></rng></devices>";
+    fixture.edit("in/shop.xml", "</devices>", devices);
+    let config = read_config(&fixture.run(IMPORT).unwrap());
+    assert_eq!(config.sections["hypervisor"]["vga"], "none");
+    let changes = fixture.changes.join("\n");
+    assert!(changes.contains("another device has slot 1") && !changes.contains("VGA"), "{changes}");
 }
