@@ -61,6 +61,57 @@ fn another_cluster_restores_an_instance_with_nothing_but_the_key() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
+fn a_backup_is_restored_into_a_cluster_that_has_nothing_that_it_refers_to() {
+    require_qemu();
+    let cluster = Cluster::with_nodes(1);
+    add_repository(&cluster, "main", &cluster.dir.join("main"));
+    let image = cluster.write_guest_image();
+    run(&cluster, &format!("image add --name base {image}")).success();
+    let iso = std::fs::File::options().write(true).open(&image);
+    iso.and_then(|file| file.write_all_at(b"CD001", 0x8001)).expect("written");
+    for line in [
+        &format!("image add --name netinst {image}"),
+        "network add --network 192.0.2.0/24 lan",
+        "network connect -N mode=routed,link=100 lan",
+        "instance add -t file -s 4M -o image:base -H kvm --cdrom netinst --no-start \
+         --net 0:network=lan,ip=pool --net 1:mode=user web1.t",
+    ] {
+        run(&cluster, line).success();
+    }
+    let data = back_up(&cluster, "first");
+
+    let other = Cluster::with_nodes(1);
+    add_repository(&other, "old", &cluster.dir.join("main"));
+    let restored = run(&other, "backup restore -t file --no-start web1.t");
+    for warning in ["ISO netinst does not exist", "network lan does not exist"] {
+        assert!(restored.success().contains(warning), "{restored}");
+    }
+    assert!(read_disk(&other, "web1.t") == data);
+    let list = "instance list --no-headers --separator=: -o nic.count,nic.mode/0 web1.t";
+    assert_eq!(run(&other, list).success(), "1:user\n");
+    run(&other, "instance startup web1.t").success();
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn a_backup_is_restored_and_starts_although_the_file_of_its_cd_is_gone() {
+    require_qemu();
+    let cluster = Cluster::with_nodes(2);
+    add_repository(&cluster, "main", &cluster.dir.join("main"));
+    let iso = cluster.write_guest_image();
+    let add = "instance add -t file -s 4M --no-install --no-nics -H kvm -B memory=32 --no-start";
+    run(&cluster, &format!("{add} --cdrom {iso} web1.t")).success();
+    back_up(&cluster, "first");
+    let restore = "backup restore -t file --from web1.t";
+    assert!(!run(&cluster, &format!("{restore} web2.t")).success().contains("drive is empty"));
+
+    std::fs::remove_file(iso).expect("removed");
+    assert!(run(&cluster, &format!("{restore} web3.t")).success().contains("drive is empty"));
+    assert_eq!(cluster.run_line("instance list --no-headers -o status web3.t").trim(), "running");
+}
+
+#[test]
 fn the_list_shows_the_schedule_its_time_zone_and_the_next_run() {
     let cluster = Cluster::with_nodes(1);
     add_repository(&cluster, "main", &cluster.dir.join("main"));

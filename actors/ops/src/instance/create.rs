@@ -9,6 +9,7 @@ mod import;
 mod live;
 mod log_lines;
 mod mirrored;
+mod missing;
 mod nics;
 mod placement;
 mod sizes;
@@ -178,7 +179,9 @@ impl LogicalUnit for InstanceCreate {
         if facts.answers.iter().any(|(_, query, _)| *query == FactQuery::Node) {
             last_queries(&op, state, facts)
         } else {
-            queries(&op, state).unwrap_or_default()
+            let mut queries = queries(&op, state).unwrap_or_default();
+            queries.extend(missing::medium_queries(&op, &queries));
+            queries
         }
     }
 

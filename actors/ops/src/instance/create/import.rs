@@ -20,7 +20,7 @@ use gantry_model::rpc::calls::{BackupAction, DumpDirection, InstanceDump, NodeEx
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, disks, kept_locks, live};
+use super::{Plan, disks, kept_locks, live, missing};
 use crate::instance::checks::nics::all_addresses_lock;
 use crate::instance::settings::with_changes;
 use crate::node::listing::{QueriedNodes, find_online};
@@ -278,16 +278,27 @@ pub(super) fn complete_opcode(
     state: &ClusterState,
     facts: &Facts,
 ) -> Result<(InstanceCreate, String, Import), Fault> {
-    if op.mode == CreateMode::Restore && guest::find(state, &op.instance_name).is_ok() {
-        let text = format!(
-            "instance {} exists; use `gantry backup restore-disks`, or another name with --from",
-            op.instance_name
-        );
+    if op.mode == CreateMode::Restore
+        && let Ok(existing) = guest::find(state, &op.instance_name)
+    {
+        let name = &existing.name;
+        let text = if guest::primary_even_if_offline(state, existing)?.offline {
+            format!(
+                "instance {name} exists on an offline node; if that is lost, first run \
+                 `gnt-instance remove --ignore-failures {name}`, or use another name with --from"
+            )
+        } else {
+            format!(
+                "instance {name} exists; use `gantry backup restore-disks`, or another name with \
+                 --from"
+            )
+        };
         return Err(Fault::new(FaultCode::AlreadyExists, text));
     }
     let (source, found) = find_export(op, state, facts)?;
     check_same_project(op, found)?;
     let mut filled = config::complete_import(op, found, guest::cluster(state)?)?;
+    missing::eject_isos(state, facts, op, &mut filled)?;
     super::check_values(&filled.op)?;
     filled.warnings.extend(replace_used_addresses(op, &mut filled.op.nics, state)?);
     let has_original = state.instance_names.keys().any(|name| name.as_str() == filled.old_name);
@@ -304,7 +315,11 @@ pub(super) fn complete_opcode(
             filled.old_name, op.instance_name
         ));
     }
-    let machine = ImportedMachine::read(state, &found.config, &filled)?;
+    let mut machine = ImportedMachine::read(state, &found.config, &filled)?;
+    // An import is planned, and its user can create the network first.
+    if op.mode == CreateMode::Restore {
+        missing::remove_interfaces(state, op, &mut filled, &mut machine);
+    }
     filled.warnings.extend(machine.duplicate_warning(state));
     let is_copy = !machine.keeps_identity() && read_identity(&found.config)?.is_some();
     if is_copy && op.keep_identity.is_none() && filled.op.hypervisor == Some(HypervisorKind::Kvm) {

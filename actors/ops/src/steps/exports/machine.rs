@@ -183,6 +183,13 @@ impl ImportedMachine {
         }
     }
 
+    /// Forgets the address of an interface that the new instance does not get.
+    pub(crate) fn remove_nic(&mut self, index: usize) {
+        if index < self.nics.len() {
+            self.nics.remove(index);
+        }
+    }
+
     /// Whether the instance gets the identity of the export.
     pub(crate) fn keeps_identity(&self) -> bool {
         self.identity.is_some()
