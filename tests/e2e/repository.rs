@@ -191,6 +191,30 @@ fn nothing_is_forgotten_if_a_name_or_an_id_is_mistyped() {
 }
 
 #[test]
+fn a_protected_backup_stays_until_it_is_unprotected() {
+    let cluster = with_instance(1);
+    run(&cluster, "repository modify --keep-last 1 main").success();
+    let protected = write_disk(&cluster, "first");
+    run(&cluster, "backup create --protect web1.t").success();
+    for text in ["second", "third"] {
+        back_up(&cluster, text);
+    }
+    let ids = list_backups(&cluster, "id");
+    run(&cluster, "backup prune -f").success();
+    for selection in [ids[0].as_str(), "--instance web1.t"] {
+        let refused = run(&cluster, &format!("backup forget -f {selection}"));
+        assert!(refused.failure(1).contains("protected"), "{refused}");
+    }
+    assert_eq!(list_backups(&cluster, "id"), [ids[0].as_str(), ids[2].as_str()]);
+    run(&cluster, &format!("backup restore-disks -f --backup {} web1.t", ids[0])).success();
+    assert!(read_disk(&cluster, "web1.t") == protected);
+
+    run(&cluster, &format!("backup unprotect {}", ids[0])).success();
+    run(&cluster, "backup prune -f").success();
+    assert_eq!(list_backups(&cluster, "id"), [ids[2].as_str()]);
+}
+
+#[test]
 fn a_mistyped_key_file_is_not_left_behind() {
     let cluster = with_instance(1);
     run(&cluster, "repository remove -f main").success();

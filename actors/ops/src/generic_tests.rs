@@ -600,6 +600,7 @@ fn only_new_ids_depend_on_the_seed() {
             | OpCode::BackupRestoreDisks(_)
             | OpCode::BackupVerify(_)
             | OpCode::BackupDrill(_)
+            | OpCode::BackupProtect(_)
             | OpCode::BackupPrune(_)
             | OpCode::ImageAdd(_)
             | OpCode::ImageCapture(_)

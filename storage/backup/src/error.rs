@@ -2,9 +2,14 @@
 
 use std::io;
 
+use gantry_model::config::backups::BackupId;
+
 /// A failed repository operation. The messages name objects by their path in the repository.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
+    /// A backup that the user wants to remove is protected.
+    #[error("backup {0} is protected; first run `gantry backup unprotect {0}`")]
+    Protected(BackupId),
     /// I/O on the repository's storage or on a disk failed.
     #[error("could not {attempt}")]
     Io {

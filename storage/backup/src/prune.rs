@@ -103,7 +103,28 @@ impl OpenRepository {
             }
         };
         selected.sort();
-        Ok(selected)
+        self.spare_protected(selected, selection)
+    }
+
+    /// Takes the protected backups out of those that have expired. Fails if the user has named one.
+    fn spare_protected(
+        &self,
+        entries: Vec<Entry>,
+        selection: &PruneSelection,
+    ) -> Result<Vec<Entry>, BackupError> {
+        let examine = |entry: Entry| self.is_protected(&entry).map(|flag| (entry, flag));
+        let mut unprotected = Vec::new();
+        for (entry, is_protected) in
+            map_in_parallel(self.store.n_workers(), entries.into_iter(), examine)?
+        {
+            if !is_protected {
+                unprotected.push(entry);
+            } else if *selection != PruneSelection::Expired {
+                return Err(BackupError::Protected(entry.id));
+            }
+        }
+        unprotected.sort();
+        Ok(unprotected)
     }
 
     /// The backups that a [`PruneOperation`] would remove now, unless it finds new damage.
@@ -180,6 +201,10 @@ impl PruneOperation {
         // A backup that finishes after this listing sees the marker and removes itself.
         let entries = prune.repository.list_entries_again(&listed);
         prune.unmarked = entries.inspect_err(|_| drop(prune.abandon()))?;
+        // Likewise, a protection that comes after this check sees the marker and fails.
+        let selected = std::mem::take(&mut prune.to_remove);
+        let unprotected = prune.repository.spare_protected(selected, selection);
+        prune.to_remove = unprotected.inspect_err(|_| drop(prune.abandon()))?;
         prune.unmarked.retain(|entry| prune.to_remove.binary_search(entry).is_err());
         prune.n_kept = prune.unmarked.len();
         if !prune.is_explicit {

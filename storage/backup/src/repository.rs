@@ -85,6 +85,11 @@ impl Entry {
         format!("{BACKUPS_DIR}/{}-{}-damaged", self.owner, self.id)
     }
 
+    /// The name of the marker that keeps this backup from being removed.
+    pub(crate) fn protection_marker(&self) -> String {
+        format!("{BACKUPS_DIR}/{}-{}-protected", self.owner, self.id)
+    }
+
     /// The name of the marker that flags some backup with this instance name as damaged.
     pub(crate) fn instance_damage_marker(&self) -> String {
         format!("{BACKUPS_DIR}/{}-damage", self.owner)
@@ -333,6 +338,34 @@ impl OpenRepository {
         self.store.has(&entry.damage_marker()).map_err(io_error("look for", "damage"))
     }
 
+    /// Only the marker's existence counts, so damage to it does not end the protection.
+    pub(crate) fn is_protected(&self, entry: &Entry) -> RepositoryResult<bool> {
+        let marker = entry.protection_marker();
+        self.store.has(&marker).map_err(io_error("look for", &marker))
+    }
+
+    /// Keeps a backup from expiring and from being forgotten, or ends that. Safe to repeat.
+    ///
+    /// # Errors
+    /// [`BackupError::NoBackup`], [`BackupError::Settings`] if the id is ambiguous,
+    /// [`BackupError::Pruning`] if a prune may be removing it, and [`BackupError::Io`].
+    pub fn set_protection(&self, id: BackupId, is_protected: bool) -> RepositoryResult {
+        let [entry] = &self.select_entries(None, Some(id))?[..] else {
+            return Err(BackupError::Settings(format!("several backups have the id {id}")));
+        };
+        let marker = entry.protection_marker();
+        if !is_protected {
+            let removed = self.store.remove(&marker).and_then(|()| self.store.flush(BACKUPS_DIR));
+            return removed.map_err(io_error("remove", &marker));
+        }
+        self.write(&marker, &())?;
+        // Another cluster's prune may have selected the backup before the marker existed.
+        if self.read_prune_marker()?.is_active {
+            return Err(BackupError::Pruning);
+        }
+        self.select_entries(None, Some(id)).map(drop)
+    }
+
     /// The blobs with the data of a backup.
     pub(crate) fn read_blob_ids(&self, entry: &Entry) -> RepositoryResult<HashSet<BlobId>> {
         let mut blobs = HashSet::new();
@@ -456,6 +489,7 @@ impl OpenRepository {
         let describe = |(entry, n_backups): (&Entry, usize)| {
             let mut info = BackupInfo::unreadable(entry.id, instance.cloned(), n_backups as u32);
             info.series = entry.series;
+            info.is_protected = self.is_protected(entry)?;
             match self.read::<Header>(&entry.name()) {
                 Ok(header) => {
                     info.instance = Some(header.instance);

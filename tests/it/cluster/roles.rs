@@ -463,6 +463,7 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("BACKUP_RESTORE_DISKS", json!({ "instance_name": "web1" })),
         ("BACKUP_VERIFY", json!({})),
         ("BACKUP_DRILL", json!({ "instance_name": "web1" })),
+        ("BACKUP_PROTECT", json!({ "backup": "0000000000001", "protected": true })),
         ("BACKUP_PRUNE", json!({})),
         ("REPOSITORY_SET", json!({ "name": "main" })),
         ("REPOSITORY_REMOVE", json!({ "name": "main" })),

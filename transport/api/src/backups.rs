@@ -106,6 +106,16 @@ pub struct Backup {
     /// What this backup has added to the repository.
     pub stored_bytes: u64,
     pub is_damaged: bool,
+    /// Whether it neither expires nor can be deleted.
+    pub is_protected: bool,
+}
+
+/// Changes a backup.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupPatch {
+    /// A protected backup neither expires nor can be deleted.
+    pub is_protected: bool,
 }
 
 /// The backups of an instance in all repositories.

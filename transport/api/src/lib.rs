@@ -29,8 +29,8 @@ pub use self::accounts::{
     ProjectPatch, Quota, Resources, Role, Token, User, UserPatch,
 };
 pub use self::backups::{
-    Backup, BackupFailure, BackupResult, Drill, InstanceBackups, NewRepository, Repository,
-    RepositoryChoice, RepositoryPatch, Restore, RestoreAsNew, Retention,
+    Backup, BackupFailure, BackupPatch, BackupResult, Drill, InstanceBackups, NewRepository,
+    Repository, RepositoryChoice, RepositoryPatch, Restore, RestoreAsNew, Retention,
 };
 pub use self::cluster::{
     Balance, Cluster, ClusterPatch, Finding, Health, Move, ObjectType, Remedy, Severity,

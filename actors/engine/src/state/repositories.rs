@@ -227,7 +227,12 @@ impl Round {
 
 fn backup_job(instance: &Instance, repository: &Repository, due: Timestamp) -> NewJob {
     let instance_name = instance.name.clone();
-    let op = BackupCreate { instance_name, repository: Some(repository.name.clone()), full: false };
+    let op = BackupCreate {
+        instance_name,
+        repository: Some(repository.name.clone()),
+        full: false,
+        protect: false,
+    };
     scheduled_job(op.into(), repository, due)
 }
 

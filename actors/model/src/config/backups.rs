@@ -339,6 +339,8 @@ pub struct BackupInfo {
     pub is_expired: bool,
     /// Whether a verification, a prune or a restore has found that it cannot be restored.
     pub is_damaged: bool,
+    /// Whether it neither expires nor can be forgotten.
+    pub is_protected: bool,
 }
 
 impl BackupInfo {
@@ -359,6 +361,7 @@ impl BackupInfo {
             sent_bytes,
             is_expired,
             is_damaged: true,
+            is_protected: false,
         }
     }
 }

@@ -81,8 +81,8 @@ pub use queries::{
     ClusterQuery, InstanceConsole, InstanceQueryData, Query, QueryFields, TagsGet, TagsSearch,
 };
 pub use repository::{
-    BackupCatalog, BackupCreate, BackupDrill, BackupPrune, BackupRestoreDisks, BackupVerify,
-    RepositoryQuery, RepositoryRemove, RepositorySet,
+    BackupCatalog, BackupCreate, BackupDrill, BackupProtect, BackupPrune, BackupRestoreDisks,
+    BackupVerify, RepositoryQuery, RepositoryRemove, RepositorySet,
 };
 pub use request::{
     Dependency, NewJob, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
@@ -404,6 +404,8 @@ opcodes! {
     BackupVerify = "OP_BACKUP_VERIFY", "backup/verify";
     /// Checks that a backup can be restored and boots.
     BackupDrill = "OP_BACKUP_DRILL", "backup/drill";
+    /// Protects a backup from removal.
+    BackupProtect = "OP_BACKUP_PROTECT", "backup/protect";
     /// Removes backups.
     BackupPrune = "OP_BACKUP_PRUNE", "backup/prune";
     /// Adds or changes a repository of backups.

@@ -67,6 +67,8 @@ opcode! {
         repository: Option<RepositoryName>,
         /// Read and send everything, even what the repository has.
         full: bool,
+        /// Protect the new backup, as [`BackupProtect`] does.
+        protect: bool,
     }
 }
 
@@ -101,6 +103,17 @@ opcode! {
         instance_name: Option<InstanceName>,
         /// Only the backup with this id.
         backup: Option<String>,
+    }
+}
+
+opcode! {
+    /// Keeps a backup from expiring and from being forgotten, or ends that.
+    BackupProtect {
+        repository: Option<RepositoryName>,
+        /// The id of the backup.
+        backup: String,
+        /// Whether it is protected afterwards.
+        protected: bool,
     }
 }
 

@@ -104,6 +104,11 @@ async fn begin(
                 .await?,
             )
         }
+        BackupAction::Protect { id, is_protected } => {
+            let repository = open().await?;
+            run_repository_io(env, move || repository.set_protection(id, is_protected)).await?;
+            return Ok(None);
+        }
         BackupAction::Prune(selection) => {
             let repository = open().await?;
             let time_zone = call.repository.time_zone.clone();

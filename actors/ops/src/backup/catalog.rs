@@ -41,6 +41,7 @@ impl LogicalUnit for BackupCatalog {
             let selected = repository.keep.select_kept(backups, &repository.time_zone);
             kept.extend(selected.map_err(wrong_state)?);
         }
+        kept.extend(rows.iter().filter(|row| row.is_protected).map(|row| row.id));
         let spared: BTreeSet<_> = rows
             .iter()
             .filter(|row| row.is_damaged && kept.contains(&row.id))

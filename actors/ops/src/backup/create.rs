@@ -29,6 +29,7 @@ pub struct Plan {
     instance: Instance,
     source: BackupSource,
     task: RepositoryTask,
+    protection: Option<RepositoryTask>,
 }
 
 /// Chooses how to read the disks of a running guest, and returns the volumes to read.
@@ -126,17 +127,20 @@ impl LogicalUnit for BackupCreate {
             "back up the disks".into(),
             message,
         );
-        Ok(Plan { id, instance: instance.clone(), source, task })
+        let protect = || super::protect::protection_task(facts, node.uuid, repository, id, true);
+        let protection = self.protect.then(protect);
+        Ok(Plan { id, instance: instance.clone(), source, task, protection })
     }
 
-    fn steps(&self, Plan { instance, source, task, .. }: &Plan, done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Plan { instance, source, task, protection, .. } = plan;
         let capture = |take| {
             let hypervisor = instance.hypervisor();
             let disks = snapshot_pairs(instance).unwrap_or_default();
             let call = InstanceCapture { instance: instance.uuid, hypervisor, disks, take };
             StepAction::call(instance.primary, call)
         };
-        match source {
+        let mut steps = match source {
             BackupSource::Guest(_) | BackupSource::Checkpoints(_) => task.steps(done),
             BackupSource::Disks => {
                 Replicas::for_node(instance, instance.primary).wrap_in_promotion(task.steps(done))
@@ -146,7 +150,9 @@ impl LogicalUnit for BackupCreate {
                 let remove = Step::new("remove the snapshots", capture(false)).may_fail();
                 [vec![take], task.steps(done), vec![remove]].concat()
             }
-        }
+        };
+        steps.extend(protection.iter().flat_map(|protection| protection.steps(done)));
+        steps
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -5,6 +5,7 @@ mod create;
 pub(crate) mod export;
 mod list;
 mod prepare;
+mod protect;
 mod prune;
 mod remove;
 mod restore_disks;

@@ -65,6 +65,11 @@ pub(super) fn all() -> Vec<Sample> {
         named("catalog", op("BACKUP_CATALOG", web1()), Fixture::new()),
         named("verify backups", op("BACKUP_VERIFY", web1()), Fixture::new()),
         Sample { name: "drill", op: drill(), fixture: with_original() },
+        named(
+            "protect",
+            op("BACKUP_PROTECT", json!({ "backup": BackupId(1).to_string(), "protected": true })),
+            Fixture::new(),
+        ),
         named("prune", op("BACKUP_PRUNE", json!({})), Fixture::new()),
         named("restore", import(json!({ "mode": "restore" })), Fixture::new()),
         named("restore live", import(live), with_kvm()),

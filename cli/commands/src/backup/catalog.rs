@@ -60,6 +60,7 @@ const COLUMNS: &[Column<BackupInfo>] = &[
     column!("sent", "Sent", Unit, |backup| size_cell(backup.sent_bytes)),
     column!("expired", "Expired", Bool, |backup| Cell::Value(json!(backup.is_expired))),
     column!("damaged", "Damaged", Bool, |backup| Cell::Value(json!(backup.is_damaged))),
+    column!("protected", "Protected", Bool, |backup| Cell::Value(json!(backup.is_protected))),
     column!("count", "Backups", Number, |backup| Cell::Value(json!(backup.n_backups))),
 ];
 
@@ -68,8 +69,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let last_column = if is_overview { "count" } else { "expired" };
     let op = BackupCatalog { repository: args.of.repository, instance_name: args.instance_name };
     let rows = run_query(ctx, op, &OpOptions::default()).await?;
-    let default_fields =
-        ["instance", "id", "time", "guest", "size", "read", "sent", "damaged", last_column];
+    let default_fields = [
+        "instance",
+        "id",
+        "time",
+        "guest",
+        "size",
+        "read",
+        "sent",
+        "damaged",
+        "protected",
+        last_column,
+    ];
     show_rows_with_defaults_and_units(
         ctx,
         COLUMNS,

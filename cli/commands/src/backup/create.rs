@@ -29,6 +29,9 @@ pub(crate) struct Args {
     /// Read and send everything; this also repairs older backups that share the data
     #[arg(long)]
     full: bool,
+    /// Keep this backup until `gantry backup unprotect`, whatever the repository's rules say
+    #[arg(long)]
+    protect: bool,
     #[command(flatten)]
     job: JobArgs,
 }
@@ -36,7 +39,12 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let mut names = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let instance_name = names.pop().unwrap_or(args.instance_name);
-    let op = BackupCreate { instance_name, repository: args.to.repository, full: args.full };
+    let op = BackupCreate {
+        instance_name,
+        repository: args.to.repository,
+        full: args.full,
+        protect: args.protect,
+    };
     let request = ctx.request(op, &args.job.op_options());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

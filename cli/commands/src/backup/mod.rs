@@ -11,6 +11,7 @@ mod import;
 mod list;
 mod list_fields;
 mod r#move;
+mod protect;
 mod prune;
 mod remove;
 mod restore;
@@ -30,6 +31,18 @@ pub(crate) enum BackupCommand {
     Extract(extract::Args),
     Verify(verify::Args),
     Drill(drill::Args),
+    /// Keep a backup, whatever the repository's rules say
+    ///
+    /// It neither expires nor can be forgotten until `gantry backup unprotect`.
+    ///
+    /// Example: gantry backup protect 658123e4a1b2c
+    Protect(protect::Args),
+    /// Let a protected backup expire again
+    ///
+    /// The next prune removes it, unless one of the repository's rules keeps it.
+    ///
+    /// Example: gantry backup unprotect 658123e4a1b2c
+    Unprotect(protect::Args),
     Prune(prune::Args),
     Forget(forget::Args),
     Export(export::Args),
@@ -50,6 +63,8 @@ impl BackupCommand {
             Self::Extract(args) => extract::run(ctx, args).await,
             Self::Verify(args) => verify::run(ctx, args).await,
             Self::Drill(args) => drill::run(ctx, args).await,
+            Self::Protect(args) => protect::run(ctx, args, true).await,
+            Self::Unprotect(args) => protect::run(ctx, args, false).await,
             Self::Prune(args) => prune::run(ctx, args).await,
             Self::Forget(args) => forget::run(ctx, args).await,
             Self::Export(args) => export::run(ctx, args).await,

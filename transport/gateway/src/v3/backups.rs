@@ -7,8 +7,8 @@ use gantry_api as api;
 use gantry_client::View;
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::{
-    BackupCatalog, BackupCreate, BackupDrill, BackupPrune, BackupRestoreDisks, CreateMode,
-    InstanceCreate, NicRequest,
+    BackupCatalog, BackupCreate, BackupDrill, BackupProtect, BackupPrune, BackupRestoreDisks,
+    CreateMode, InstanceCreate, NicRequest,
 };
 use gantry_model::query::Resource;
 use gantry_model::units::Timestamp;
@@ -59,6 +59,7 @@ async fn read_catalog(
         disk_bytes: row.disk_bytes,
         stored_bytes: row.sent_bytes,
         is_damaged: row.is_damaged,
+        is_protected: row.is_protected,
     });
     Ok(backups.collect())
 }
@@ -105,6 +106,7 @@ pub(crate) async fn create(call: Arc<Call>, choice: api::RepositoryChoice) -> Op
         instance_name: call.instance_name()?,
         repository: parse_optional("/repository", choice.repository)?,
         full: false,
+        protect: false,
     })
 }
 
@@ -149,6 +151,14 @@ pub(crate) async fn restore_as_new(call: Arc<Call>, request: api::RestoreAsNew) 
         settings: project.map(|name| [("project".to_owned(), name.to_string())].into()),
         start: false,
         ..InstanceCreate::new(parse("/name", &request.name)?, template)
+    })
+}
+
+pub(crate) async fn update(call: Arc<Call>, patch: api::BackupPatch) -> Opcodes {
+    one(BackupProtect {
+        repository: Some(call.parameter("repository_name")?),
+        backup: call.parameter("backup_id")?,
+        protected: patch.is_protected,
     })
 }
 

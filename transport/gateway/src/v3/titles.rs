@@ -7,6 +7,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("BACKUP_DRILL", "Test the backup of"),
     ("BACKUP_EXPORT", "Export instance"),
     ("BACKUP_PREPARE", "Offer another cluster instance"),
+    ("BACKUP_PROTECT", "Change the protection of a backup"),
     ("BACKUP_PRUNE", "Remove backups"),
     ("BACKUP_QUERY", "List exports"),
     ("BACKUP_REMOVE", "Remove the export of"),

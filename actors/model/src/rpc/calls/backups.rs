@@ -50,6 +50,8 @@ pub enum BackupAction {
     /// Fails if one of these backups could not be restored. `disks` are ids as in `from`; an empty
     /// list means all disks.
     Verify { instance: Option<InstanceName>, id: Option<BackupId>, disks: Vec<String> },
+    /// Sets or ends the protection of a backup. Safe to repeat.
+    Protect { id: BackupId, is_protected: bool },
     /// Removes backups, and frees their space.
     Prune(PruneSelection),
 }
@@ -139,6 +141,7 @@ impl NodeBackup {
             BackupAction::Prepare
             | BackupAction::ChangeKey(_)
             | BackupAction::Verify { .. }
+            | BackupAction::Protect { .. }
             | BackupAction::Prune(_) => None,
         }
     }

@@ -77,6 +77,17 @@ export const restoreAsNew = (instance: string, backup: Backup) =>
     destination: ({ name }) => link("instances", name),
   });
 
+export const toggleProtection = ({ repository, id, created, is_protected }: Backup) =>
+  action("update_backup", {
+    verb: is_protected ? "Unprotect" : "Protect",
+    title: `${is_protected ? "Unprotect" : "Protect"} the backup of ${dateTime(created)}`,
+    path: { repository_name: repository, backup_id: id },
+    values: { is_protected: !is_protected },
+    warning: is_protected
+      ? "The next prune removes it, unless a rule keeps it."
+      : "It will neither expire nor be deleted.",
+  });
+
 export const deleteBackup = (backup: Backup) =>
   action("delete_backup", {
     verb: "Delete",

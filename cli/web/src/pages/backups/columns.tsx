@@ -15,7 +15,8 @@ export const BACKUP_COLUMNS: Column<Backup>[] = [
     value: (row) => row.created,
     cell: (row) => (
       <>
-        {dateTime(row.created)} {row.is_damaged && <Badge tone="bad">damaged</Badge>}
+        {dateTime(row.created)} {row.is_damaged && <Badge tone="bad">damaged</Badge>}{" "}
+        {row.is_protected && <Badge tone="good">protected</Badge>}
       </>
     ),
   },

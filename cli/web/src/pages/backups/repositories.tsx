@@ -8,7 +8,7 @@ import { Badge } from "../../components/status";
 import { type Column, Table } from "../../components/table";
 import { commas, count, dateTime, link } from "../../format";
 import { useClusterRight } from "../../session";
-import { deleteBackup, prune, restoreAsNew } from "./actions";
+import { deleteBackup, prune, restoreAsNew, toggleProtection } from "./actions";
 import { BACKUP_COLUMNS } from "./columns";
 import { addRepository, removeRepository, schedule, verify } from "./repository-actions";
 
@@ -174,7 +174,8 @@ function Catalog({ repository, instance }: { repository: string; instance?: stri
   const controls = (backup: Backup) => (
     <>
       {backup.instance && <AdminButton action={restoreAsNew(backup.instance, backup)} />}
-      <AdminButton action={deleteBackup(backup)} />
+      <AdminButton action={toggleProtection(backup)} />
+      {!backup.is_protected && <AdminButton action={deleteBackup(backup)} />}
     </>
   );
   return (

@@ -6,7 +6,14 @@ import { Await } from "../../components/loading";
 import { type Column, Table } from "../../components/table";
 import { commas } from "../../format";
 import { allows } from "../../session";
-import { backUp, deleteBackup, drill, restore, restoreAsNew } from "../backups/actions";
+import {
+  backUp,
+  deleteBackup,
+  drill,
+  restore,
+  restoreAsNew,
+  toggleProtection,
+} from "../backups/actions";
 import { BACKUP_COLUMNS } from "../backups/columns";
 import { isRunning } from "../instances/power";
 
@@ -23,7 +30,8 @@ export function Backups({ instance }: { instance: Instance }) {
     <>
       {mayManage && <ActionButton action={restore(name, backup)} />}
       <AdminButton action={restoreAsNew(backup.instance ?? name, backup)} />
-      <AdminButton action={deleteBackup(backup)} />
+      <AdminButton action={toggleProtection(backup)} />
+      {!backup.is_protected && <AdminButton action={deleteBackup(backup)} />}
     </>
   );
   return (

@@ -46,6 +46,13 @@ pub(super) fn backup_routes() -> Vec<Route> {
         )
         .summary("Remove a backup")
         .submits(backups::delete),
+        operation(
+            "update_backup",
+            "PATCH /3/repositories/{repository_name}/backups/{backup_id}",
+            WRITE,
+        )
+        .summary("Protect a backup, or end that")
+        .submits(backups::update),
     ]
 }
 
