@@ -136,6 +136,14 @@ pub(super) fn is_covered(instance: &Instance, repository: &Repository) -> bool {
         && repository.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
 }
 
+impl ClusterState {
+    /// The number of instances that a round of this repository backs up.
+    #[must_use]
+    pub fn count_covered(&self, repository: &Repository) -> usize {
+        self.instances.values().filter(|instance| is_covered(instance, repository)).count()
+    }
+}
+
 impl BackupScheduler {
     /// Starts and continues the rounds that are due. `state` must contain all accepted jobs from
     /// earlier calls.

@@ -35,6 +35,8 @@ pub struct Plan {
     /// Present if the key, the region or the credentials are set.
     task: Option<RepositoryTask>,
     new: Repository,
+    /// Lines for the job log.
+    coverage: Vec<String>,
 }
 
 /// Parses a schedule, or `none`.
@@ -124,6 +126,19 @@ fn store_step(what: &str, repository: &Repository) -> Step {
     Step::new(name, StepAction::change(set)).settles()
 }
 
+fn describe_coverage(state: &ClusterState, repository: &Repository) -> Vec<String> {
+    let mut lines = Vec::new();
+    if repository.schedule.is_some() {
+        lines.push(format!(
+            " - INFO: The schedule covers {} instance(s)",
+            state.count_covered(repository)
+        ));
+    }
+    let idle = super::find_idle_schedules(state, repository).into_iter();
+    lines.extend(idle.map(|(problem, _)| format!(" - WARNING: The schedule {problem}")));
+    lines
+}
+
 impl LogicalUnit for RepositorySet {
     type Plan = Plan;
 
@@ -200,6 +215,7 @@ impl LogicalUnit for RepositorySet {
         {
             check_enabled(template, guest::cluster(state)?)?;
         }
+        let coverage = describe_coverage(state, &new);
         let node = master(state)?.uuid;
         let task_id = guest::derive_uuid(facts, "work", 0);
         if has_key && self.place.is_none() {
@@ -210,7 +226,7 @@ impl LogicalUnit for RepositorySet {
             let action = BackupAction::ChangeKey(new.key.clone());
             let task = RepositoryTask::new(node, task_id, &with_old_keys, action, name, message);
             new.pending_keys.clear();
-            return Ok(Plan { with_pending_key, task: Some(task), new });
+            return Ok(Plan { with_pending_key, task: Some(task), new, coverage });
         }
         let name = "open the repository".to_owned();
         let message = format!("Opening {}", new.place);
@@ -218,7 +234,7 @@ impl LogicalUnit for RepositorySet {
         let task = access_changes.then(|| {
             RepositoryTask::new(node, task_id, &new, BackupAction::Prepare, name, message)
         });
-        Ok(Plan { with_pending_key: None, task, new })
+        Ok(Plan { with_pending_key: None, task, new, coverage })
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
@@ -229,7 +245,10 @@ impl LogicalUnit for RepositorySet {
         if let Some(task) = &plan.task {
             steps.extend(task.steps(done));
         }
-        steps.push(store_step("settings", &plan.new));
+        steps.push(
+            store_step("settings", &plan.new)
+                .with_optional_message(crate::log_entry(&plan.coverage)),
+        );
         steps
     }
 }

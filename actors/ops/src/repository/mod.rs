@@ -46,6 +46,31 @@ pub(super) fn find<'a>(
     Err(Fault::new(FaultCode::UnknownEntity, text))
 }
 
+/// Describes each schedule of the repository that does nothing, because of the tag that it names.
+/// The second text is the option that changes the tag.
+pub(crate) fn find_idle_schedules(
+    state: &ClusterState,
+    repository: &Repository,
+) -> Vec<(String, &'static str)> {
+    let mut idle = Vec::new();
+    if let Some(tag) = &repository.tag
+        && repository.schedule.is_some()
+        && state.count_covered(repository) == 0
+    {
+        idle.push((format!("backs up nothing, because no instance has the tag {tag}"), "--tag"));
+    }
+    if let Some(tag) = &repository.drills.tag
+        && repository.drills.schedule.is_some()
+        && !state.instances.values().any(|instance| instance.tags.contains(tag))
+    {
+        idle.push((
+            format!("drills nothing, because no instance has the tag {tag}"),
+            "--drill-tag",
+        ));
+    }
+    idle
+}
+
 /// Checks that the latest backup of `name` is from the project into which it is restored. A member
 /// of another one may have reused the name.
 pub(crate) fn check_project_of_latest(

@@ -66,3 +66,21 @@ fn the_keys_of_failed_changes_are_kept_until_a_change_succeeds() {
     fixture.run(change_key("fourth"));
     assert_eq!(secrets_in_use(&fixture), ["fourth"]);
 }
+
+#[test]
+fn a_schedule_whose_tag_no_instance_has_is_reported_by_the_job_and_by_verify() {
+    let mut fixture = crate::samples::backups::with_original();
+    let change = json!({ "name": "main", "schedule": "@daily", "tag": "prodd" });
+    let change = op("REPOSITORY_SET", change);
+    let log = |fixture: &Fixture, op: &gantry_model::opcodes::OpCode| {
+        let steps = crate::fixture::all_steps(op, &fixture.check(op).expect("accepted"));
+        steps.into_iter().filter_map(|step| step.log_message).collect::<String>()
+    };
+    let expected = "backs up nothing, because no instance has the tag prodd";
+    assert!(log(&fixture, &change).contains(expected));
+    fixture.run(change);
+    let verify = op("CLUSTER_VERIFY_CONFIG", json!({}));
+    assert!(log(&fixture, &verify).contains(expected));
+    fixture.run(op("TAGS_SET", json!({ "kind": "instance", "name": "web1", "tags": ["prodd"] })));
+    assert!(!log(&fixture, &verify).contains(expected));
+}

@@ -100,6 +100,13 @@ pub fn check_config(
             );
             findings.add_warning(Code::ClusterCfg, "", text, fix);
         }
+        for (problem, option) in crate::repository::find_idle_schedules(state, repository) {
+            let name = &repository.name;
+            let text = format!("the schedule of repository {name} {problem}");
+            let fix =
+                format!("tag an instance, or run `gantry repository modify {option} TAG {name}`");
+            findings.add_warning(Code::ClusterCfg, "", text, fix);
+        }
         if let Err(error) = check_schedule(repository, now) {
             let name = &repository.name;
             let text =
