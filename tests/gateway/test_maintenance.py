@@ -93,7 +93,7 @@ class Maintenance(ClusterTestCase):
         self.await_status(path, "aborted")
         self.assert_fields(self.api.get(f"/3/instances/{moves[-1]['instance']}"), node="node3.demo")
 
-    def add_webhook(self):
+    def add_webhook(self, refusal=b""):
         """Returns a queue of the paths of the requests that it receives."""
         paths = queue.Queue()
 
@@ -101,8 +101,9 @@ class Maintenance(ClusterTestCase):
             def do_POST(self):
                 self.rfile.read(int(self.headers["Content-Length"]))
                 paths.put(self.path)
-                self.send_response_only(204)
+                self.send_response_only(400 if refusal else 204)
                 self.end_headers()
+                self.wfile.write(refusal)
 
         server = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), Handler))
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -118,6 +119,11 @@ class Maintenance(ClusterTestCase):
         self.assert_fields(*self.api.get("/3/notifications")["receivers"], kind="webhook", severity="error", tags=["vip"])
         self.api.change("POST /3/notifications/receivers/chat/test")
         self.assertEqual(paths.get(timeout=60), "/s3cret")
+
+    def test_a_failed_test_message_shows_the_receivers_explanation(self):
+        self.add_webhook(b"content is missing in /s3cret")
+        answer = self.api.call("POST /3/notifications/receivers/chat/test")
+        self.assertIn("400 Bad Request: content is missing in /***", answer.text)
 
     def test_nothing_shows_the_secrets_of_a_receiver(self):
         self.add_webhook()

@@ -110,10 +110,11 @@ pub(super) fn strip_credentials(address: &str) -> String {
 async fn fetch(url: &str, trust: Trust) -> Result<Vec<u8>, RequestError> {
     let client = client_builder(&trust)?.build()?;
     let response = gantry_http::get(&client, url, HeaderMap::new()).await?;
-    if !response.status().is_success() {
-        return Err(RequestError::Status(response.status()));
+    match response.status() {
+        status if status.is_success() => read_body(response, DOCUMENT_BYTES_MAX).await,
+        StatusCode::UNAUTHORIZED => Err(RequestError::Status(StatusCode::UNAUTHORIZED)),
+        _ => Err(gantry_http::explain_refusal(response).await),
     }
-    read_body(response, DOCUMENT_BYTES_MAX).await
 }
 
 #[cfg(test)]

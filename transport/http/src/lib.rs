@@ -20,7 +20,7 @@ pub use self::download::{
     AttemptError, Download, DownloadError, DownloadLimits, DownloadProgress, DownloadSink,
 };
 pub use self::redirect::{RedirectError, get};
-pub use self::request::{RequestError, read_body};
+pub use self::request::{RequestError, explain_refusal, read_body};
 pub use self::trust::{Trust, TrustError};
 
 /// The timeout for connecting. A working server accepts a connection within seconds, even on

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use gantry_http::reqwest::{Client, RequestBuilder};
-use gantry_http::{RequestError, client_builder};
+use gantry_http::{RequestError, client_builder, explain_refusal};
 use gantry_master::Delivery;
 use gantry_model::notifications::{Notice, Receiver, SIGNING_KEY, URL, decode_signing_key};
 use ring::hmac;
@@ -63,6 +63,10 @@ async fn build_client(receiver: &Receiver) -> Result<Client, SendError> {
 }
 
 async fn send(request: RequestBuilder) -> Result<(), SendError> {
-    let status = request.send().await.map_err(RequestError::from)?.status();
-    if status.is_success() { Ok(()) } else { Err(RequestError::Status(status).into()) }
+    let response = request.send().await.map_err(RequestError::from)?;
+    if response.status().is_success() {
+        Ok(())
+    } else {
+        Err(explain_refusal(response).await.into())
+    }
 }

@@ -251,7 +251,9 @@ impl DownloadState {
             }
             RequestError::Send(cause) => cause.is_request(),
             RequestError::TimedOut | RequestError::Interrupted(_) => true,
-            RequestError::Status(status) => matches!(status.as_u16(), 408 | 429 | 500 | 502..=504),
+            RequestError::Status(status) | RequestError::Explained { status, .. } => {
+                matches!(status.as_u16(), 408 | 429 | 500 | 502..=504)
+            }
             RequestError::Trust(_)
             | RequestError::InvalidUrl
             | RequestError::Redirect(_)
