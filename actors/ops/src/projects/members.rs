@@ -217,7 +217,14 @@ impl Rules<'_> {
             name.as_str().split_once('.').and_then(|(_, rest)| rest.parse().ok());
         let is_for_drill =
             after_first_label.and_then(|rest| drill_copy_name(&rest)).as_ref() == Some(name);
-        if is_taken || is_for_drill || name.as_str().parse::<uuid::Uuid>().is_ok() {
+        // cloud-init and the DNS of private networks would give the guest that host name.
+        let nodes = self.state.nodes.values().map(|node| node.name.as_str());
+        let mut hosts = nodes.chain(self.state.cluster.iter().map(|cluster| cluster.name.as_str()));
+        let is_host = hosts.any(|host| {
+            host.strip_prefix(name.as_str())
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        });
+        if is_taken || is_for_drill || is_host || name.as_str().parse::<uuid::Uuid>().is_ok() {
             let text = format!("the name {name} is not available; choose another one");
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }

@@ -110,7 +110,9 @@ fn a_member_creates_nothing_that_reaches_a_node_or_leaves_the_project() {
 #[test]
 fn a_member_cannot_take_a_name_that_means_something_else() {
     let fixture = with_shop();
-    for name in ["web1", "restore-drill.db1", "00000000-0000-4000-8000-000000000001"] {
+    let cluster = fixture.state.cluster.as_ref().unwrap().name.as_str();
+    let uuid = "00000000-0000-4000-8000-000000000001";
+    for name in ["web1", "restore-drill.db1", uuid, "node2", cluster] {
         let op = create(json!({ "instance_name": name }));
         assert_eq!(as_ann(&fixture, &op), Err(FaultCode::AlreadyExists), "{name}");
     }
