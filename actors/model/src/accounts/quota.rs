@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::backups::Retention;
 use crate::config::{Cluster, Instance};
 use crate::ids::InstanceUuid;
 use crate::names::ProjectName;
@@ -19,6 +20,7 @@ pub enum QuotaKind {
     Memory,
     /// The size that guests see, in MiB. Replicas and snapshots do not count.
     Disk,
+    /// A schedule counts for all that it may keep, so that it never fails for lack of quota.
     Snapshots,
 }
 
@@ -57,7 +59,7 @@ impl Resources {
             QuotaKind::Vcpus => params.vcpus.into(),
             QuotaKind::Memory => params.maxmem.into(),
             QuotaKind::Disk => instance.disks.iter().map(|disk| disk.size.0).sum(),
-            QuotaKind::Snapshots => instance.snapshots.len() as u64,
+            QuotaKind::Snapshots => count_snapshots(instance),
         }))
     }
 
@@ -71,6 +73,20 @@ impl Resources {
     pub fn max(self, other: Self) -> Self {
         Self(QuotaKind::ALL.map(|kind| self.get(kind).max(other.get(kind))))
     }
+}
+
+fn count_snapshots(instance: &Instance) -> u64 {
+    let n_all = instance.snapshots.len() as u64;
+    let policy = &instance.settings.snapshots;
+    if policy.schedule.is_none() {
+        return n_all;
+    }
+    let n_scheduled =
+        instance.snapshots.iter().filter(|snapshot| snapshot.is_scheduled).count() as u64;
+    let Retention { last, daily, weekly, monthly } = policy.keep;
+    let n_kept: u64 = [last, daily, weekly, monthly].into_iter().map(u64::from).sum();
+    // A schedule takes the new snapshot before it removes the one that expires.
+    n_all - n_scheduled + n_kept.max(n_scheduled.saturating_sub(1))
 }
 
 impl std::iter::Sum for Resources {

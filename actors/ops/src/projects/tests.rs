@@ -180,6 +180,7 @@ fn every_way_to_grow_is_limited() {
         (QuotaKind::Disk, modify(json!({ "disks": [["add", { "size": 1 }]] }))),
         (QuotaKind::Disk, on_web1("INSTANCE_GROW_DISK", json!({ "disk": 0, "amount": 1 }))),
         (QuotaKind::Snapshots, on_web1("INSTANCE_TAKE_SNAPSHOT", json!({}))),
+        (QuotaKind::Snapshots, modify(json!({ "settings": { "snapshot_schedule": "@daily" } }))),
     ] {
         let mut fixture = with_shop();
         fixture.check(&op).unwrap();
