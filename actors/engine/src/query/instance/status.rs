@@ -1,5 +1,6 @@
 //! Query fields for an instance's identity, placement and status.
 
+use gantry_model::config::drills::is_drill_copy;
 use gantry_model::config::{AdminState, Instance, Node, NodeGroup};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{LocalAction, LocalActionKind};
@@ -171,6 +172,8 @@ fn last_status(state: &ClusterState, instance: &Instance) -> InstanceStatus {
 fn down_status(instance: &Instance, by_user: bool) -> InstanceStatus {
     match instance.admin_state {
         AdminState::Up if by_user => InstanceStatus::UserDown,
+        // Its job starts and stops it, and reports if that fails.
+        AdminState::Up if is_drill_copy(instance) => InstanceStatus::AdminDown,
         AdminState::Up => InstanceStatus::ErrorDown,
         AdminState::Down => InstanceStatus::AdminDown,
         AdminState::Offline => InstanceStatus::AdminOffline,
