@@ -47,10 +47,14 @@ pub(crate) fn apply_request(
     // The communication NIC leads only to a service that does not trust addresses.
     let is_from_pool =
         [request.ip, request.ip6].contains(&Some(IpChoice::Pool)) && !nic.is_for_communication();
-    // All addresses of a private network are Gantry's, also those that a user has chosen.
     let network = nic.network.and_then(|network| builder.state.networks.get(&network));
     let joins_private = request.network.is_some() && network.is_some_and(|n| n.private.is_some());
-    let has_default = is_from_pool || joins_private;
+    // An imported guest may be a router, and has worked without the protection so far.
+    let gets_address = !builder.is_import
+        && network.is_some()
+        && request.requested_addresses().next().is_some()
+        && !nic.is_for_communication();
+    let has_default = is_from_pool || joins_private || gets_address;
     // Ganeti has no anti-spoofing, so the default waits until an adoption is committed.
     if !has_default || nic.firewall.antispoof.is_some() || builder.state.adoption.is_some() {
         return Ok(None);

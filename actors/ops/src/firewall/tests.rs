@@ -37,11 +37,13 @@ fn settings_in(action: &StepAction) -> &NicFirewall {
 }
 
 #[test]
-fn only_an_address_from_a_pool_is_protected_by_default() {
+fn only_an_address_of_a_network_is_protected_by_default() {
     for (nic, expected) in [
         (json!({ "network": "net1", "ip": "pool" }), Some(AntiSpoof::Ip)),
         (json!({ "network": "net1", "ip": "pool", "antispoof": "off" }), Some(AntiSpoof::Off)),
-        (json!({ "network": "net1", "ip": "10.0.0.4" }), None),
+        (json!({ "network": "net1", "ip": "10.0.0.4" }), Some(AntiSpoof::Ip)),
+        (json!({ "network": "net1" }), None),
+        (json!({ "ip": "192.0.2.4" }), None),
         (json!({}), None),
     ] {
         let mut fixture = with_network(Fixture::new());

@@ -121,6 +121,8 @@ pub(crate) struct NicBuilder<'a> {
     /// `None` for a new instance.
     pub(crate) instance: Option<InstanceUuid>,
     pub(crate) conflicts_check: bool,
+    /// Whether the NICs come from an export or a backup.
+    pub(crate) is_import: bool,
 }
 
 impl NicBuilder<'_> {

@@ -40,8 +40,16 @@ pub(super) fn new_nics(
 ) -> Result<Vec<Nic>, Fault> {
     let defaults = guest::defaults(state, node)?;
     let conflicts_check = op.conflicts_check;
-    let builder =
-        NicBuilder { state, facts, hypervisor, node, defaults, instance: None, conflicts_check };
+    let builder = NicBuilder {
+        state,
+        facts,
+        hypervisor,
+        node,
+        defaults,
+        instance: None,
+        conflicts_check,
+        is_import: super::import::is_import(op),
+    };
     let mut nics = Vec::new();
     // An import may already have a communication NIC.
     let has_communication_nic = op.nics.iter().any(NicRequest::is_for_communication);

@@ -92,8 +92,16 @@ pub(super) fn change_nics(
     let conflicts_check = op.conflicts_check;
     let hypervisor = plan.old.hypervisor();
     let node = plan.old.primary;
-    let builder =
-        NicBuilder { state, facts, hypervisor, node, defaults, instance, conflicts_check };
+    let builder = NicBuilder {
+        state,
+        facts,
+        hypervisor,
+        node,
+        defaults,
+        instance,
+        conflicts_check,
+        is_import: false,
+    };
     let communication_change = op
         .instance_communication
         .map(|enabled| communication::nic_change(state, &plan.old, enabled));
