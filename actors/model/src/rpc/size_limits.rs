@@ -250,6 +250,7 @@ impl HealthReport {
         shorten_definitions(&mut self.definitions, &mut TextBudget::new());
         TextBudget::new().fit_texts(&mut self.unknown_volumes);
         self.unknown_replicas.truncate(POOLS_MAX);
+        self.addresses.truncate(POOLS_MAX);
         self.disks.truncate(VOLUMES_MAX);
         self.guests_lacking_certificates.truncate(GUESTS_MAX);
         for (_, defect) in &mut self.disks {

@@ -80,6 +80,8 @@ pub struct HealthReport {
     pub device_sizes: Option<(MiB, MiB)>,
     /// The node's OS definitions, in the order of the search path.
     pub definitions: Vec<OsDefinition>,
+    /// The addresses of its interfaces, without loopback and link-local ones.
+    pub addresses: Vec<std::net::IpAddr>,
     /// The neighbors that the node could not connect to.
     pub unreachable_neighbors: Vec<NodeUuid>,
     /// The running guests whose secure boot lacks Microsoft's certificates of 2023.

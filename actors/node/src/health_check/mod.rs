@@ -109,6 +109,9 @@ pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthRe
         crate::networks::find_problems(env, check)
     );
     let mut findings = HealthReport { version, unreachable_neighbors, ..findings };
+    if env.machine.has_network() {
+        findings.addresses = gantry_hv::network::private::list_host_addresses();
+    }
     findings.problems.extend(firewall_problem);
     findings.problems.extend(network_problems);
     if check.watchdog {

@@ -77,6 +77,14 @@ pub(super) fn plan_change(
             "{ip} is the address of node {node} and cannot be the master IP"
         )));
     }
+    if let Some(ip) = settings.ip.filter(|ip| old.ip != Some(*ip))
+        && let Some(user) = state.instances_with_address(ip).first()
+    {
+        return Err(input_error(format!(
+            "{ip} is the address of instance {} and cannot be the master IP",
+            user.name
+        )));
+    }
     let lines = describe_changes(&old, &settings);
     Ok(Some((settings, lines)))
 }

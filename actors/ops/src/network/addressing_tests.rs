@@ -1,10 +1,11 @@
 //! Tests of two address families, network options, gateways and changed connections.
 
 use gantry_model::config::GuestSpec;
-use gantry_model::opcodes::{InstanceCreate, OpCode};
+use gantry_model::opcodes::{InstanceCreate, NetworkConnect, OpCode};
+use gantry_model::verify::HealthReport;
 use serde_json::{Value, json};
 
-use crate::fixture::Fixture;
+use crate::fixture::{FakeNodes, Fixture, node_id};
 use crate::samples::exports::{export, import};
 use crate::samples::model::{connect, modify, op, with_network, with_nics};
 use crate::samples::{create, diskless, remove};
@@ -201,4 +202,68 @@ fn an_address_that_a_guest_may_still_use_is_free_only_after_its_next_start() {
         fixture.run(add("web3", "pool"));
         assert_eq!(used(&fixture), ["10.0.0.2", "10.0.0.3", "10.0.0.5"]);
     }
+}
+
+/// `net2` is the first half of `net1`, and is not connected.
+fn with_overlap() -> Fixture {
+    let mut fixture = with_network(Fixture::new());
+    fixture.seed += 1;
+    fixture.run(op("NETWORK_ADD", json!({ "network_name": "net2", "network": "10.0.0.0/30" })));
+    fixture
+}
+
+fn connect_second(link: &str, conflicts_check: bool) -> OpCode {
+    let OpCode::NetworkConnect(op) = connect("net2", "default", link) else { unreachable!() };
+    NetworkConnect { conflicts_check, ..op }.into()
+}
+
+fn link_of_first(fixture: &Fixture) -> String {
+    let mut links = fixture.state.groups.values().flat_map(|group| group.networks.values());
+    links.next().expect("it is connected").link.clone()
+}
+
+#[test]
+fn overlapping_networks_need_links_of_their_own() {
+    let fixture = with_overlap();
+    let text = fixture.check_error(connect_second(&link_of_first(&fixture), true)).1;
+    assert!(text.contains("overlaps 10.0.0.0/29 of network net1"), "{text}");
+    fixture.check(&connect_second("other", true)).expect("accepted");
+}
+
+#[test]
+fn a_pool_skips_the_addresses_that_another_network_uses_on_its_link() {
+    let mut fixture = with_overlap();
+    fixture.run(connect_second(&link_of_first(&fixture), false));
+    fixture.run(with_nics(diskless(), json!([{ "network": "net2", "ip": "10.0.0.2" }])));
+    fixture.seed += 1;
+    let instance_name = "web2".parse().expect("a valid name");
+    let second = |nic| {
+        with_nics(
+            InstanceCreate { instance_name: Clone::clone(&instance_name), ..diskless() },
+            json!([nic]),
+        )
+    };
+    let text = fixture.check_error(second(json!({ "network": "net1", "ip": "10.0.0.2" }))).1;
+    assert!(text.contains("web1 has IP address 10.0.0.2 on the same link"), "{text}");
+    fixture.run(second(pool_nic()));
+    assert!(used(&fixture).contains(&"10.0.0.3".to_owned()));
+}
+
+#[test]
+fn a_new_subnet_reserves_the_addresses_that_nodes_have_in_it() {
+    let mut fixture = with_network(Fixture::new());
+    let addresses = vec!["2001:db8::1".parse().expect("an address")];
+    let report = HealthReport { addresses, ..FakeNodes::healthy_report() };
+    fixture.nodes.health_reports.insert(node_id(3), report);
+    fixture.run(modify_network(json!({ "network6": "2001:db8::/64" })));
+    let fixture = with_instance(fixture, json!({ "network": "net1", "ip6": "pool" }));
+    assert_eq!(used(&fixture), ["2001:db8::2"]);
+}
+
+#[test]
+fn the_master_cannot_get_the_address_of_a_guest() {
+    let fixture = with_instance(with_network(Fixture::new()), pool_nic());
+    let change = json!({ "master_ip": "10.0.0.2", "master_netdev": "eth0" });
+    let text = fixture.check_error(op("CLUSTER_SET_PARAMS", change)).1;
+    assert!(text.contains("is the address of instance web1"), "{text}");
 }

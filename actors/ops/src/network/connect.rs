@@ -11,7 +11,7 @@ use gantry_model::opcodes::NetworkConnect;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::verify::{Code, HealthCheck};
 
-use super::Connection;
+use super::{Connection, overlaps};
 use crate::steps::guest;
 use crate::{
     Hook, HookEnv, HookStates, LogicalUnit, firewall, format_names, one_stage, wrong_input,
@@ -121,7 +121,7 @@ impl LogicalUnit for NetworkConnect {
         let connection = Connection::find(state, &self.network_name, &self.group_name)?;
         Ok(one_stage([
             (LockName::nodegroup(connection.group.uuid), LockMode::Exclusive),
-            (LockName::network(connection.network.uuid), LockMode::Shared),
+            (LockName::network(connection.network.uuid), LockMode::Exclusive),
         ]))
     }
 
@@ -133,9 +133,18 @@ impl LogicalUnit for NetworkConnect {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Connection, Fault> {
         let mut plan = Connection::find(state, &self.network_name, &self.group_name)?;
+        let new = params(self);
+        let is_changed = plan.params.as_ref().is_none_or(|old| self.replace && *old != new);
+        if is_changed && self.conflicts_check {
+            overlaps::check_disjoint(state, &plan.network, &plan.group, &new).map_err(|fault| {
+                wrong_state(format!("{}; --no-conflicts-check connects it anyway", fault.message))
+            })?;
+            let note = overlaps::reserve_node_addresses(state, facts, &mut plan.network);
+            plan.reserves_addresses = note.is_some();
+            plan.log_lines.extend(note);
+        }
         let network = &plan.network;
         let group = &plan.group.name;
-        let new = params(self);
         let warning = bridge_warning(self, state, facts, &plan);
         if let Some(old) = plan.params.as_ref().filter(|old| self.replace && **old != new) {
             let users = check_replacement(state, &plan, &new)?;

@@ -6,6 +6,7 @@ mod connect;
 mod create;
 mod disconnect;
 mod modify;
+pub(crate) mod overlaps;
 mod remove;
 mod remove_forward;
 mod rename;
@@ -75,6 +76,8 @@ pub struct Connection {
     params: Option<NicParams>,
     /// Lines for the job log.
     log_lines: Vec<String>,
+    /// Whether `network` has more reserved addresses than the stored one.
+    reserves_addresses: bool,
 }
 
 impl Connection {
@@ -84,7 +87,7 @@ impl Connection {
         refuse_private(&network, "all node groups are always connected to it")?;
         let group = group::find(state, group)?.clone();
         let params = group.networks.get(&network.uuid).cloned();
-        Ok(Self { network, group, params, log_lines: Vec::new() })
+        Ok(Self { network, group, params, log_lines: Vec::new(), reserves_addresses: false })
     }
 
     /// Returns a hook that runs on the group's nodes.
@@ -108,8 +111,13 @@ impl Connection {
         let network = self.network.uuid;
         let group = self.group.uuid;
         let params = self.params.clone();
-        let action = StepAction::change(ConfigDelta::NetworkConnect { network, group, params });
-        Step::new(name, action).with_optional_message(log_entry(&self.log_lines))
+        let mut deltas = vec![ConfigDelta::NetworkConnect { network, group, params }];
+        if self.reserves_addresses {
+            let network = Box::new(self.network.clone());
+            deltas.push(ConfigDelta::NetworkSet { expected: Some(network.serial), network });
+        }
+        Step::new(name, StepAction::Config(deltas))
+            .with_optional_message(log_entry(&self.log_lines))
     }
 }
 

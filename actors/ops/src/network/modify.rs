@@ -29,8 +29,14 @@ impl LogicalUnit for NetworkSetParams {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let is_private = state.find_network(&self.network_name)?.private.is_some();
-        Ok(if is_private && self.mtu.is_some() { survey::queries(state) } else { Vec::new() })
+        let network = state.find_network(&self.network_name)?;
+        if network.private.is_some() {
+            return Ok(if self.mtu.is_some() { survey::queries(state) } else { Vec::new() });
+        }
+        let groups = state.groups_connected_to(network.uuid).filter(|_| self.network6.is_some());
+        let hosts =
+            groups.flat_map(|group| state.nodes_in(group.uuid)).filter(|node| !node.offline);
+        Ok(hosts.map(|node| (node.uuid, FactQuery::HealthCheck(Box::default()))).collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Network, Fault> {
@@ -73,6 +79,15 @@ impl LogicalUnit for NetworkSetParams {
         new.reserved.extend(self.add_reserved_ips.iter().copied());
         new.pools.extend(self.add_pools.iter().copied());
         new.check().map_err(wrong_input)?;
+        if new.subnet6.is_some() && new.subnet6 != old.subnet6 {
+            // An overlap of the IPv4 subnets has been accepted before.
+            let added = Network { subnet: None, ..new.clone() };
+            for group in state.groups_connected_to(old.uuid) {
+                let Some(link) = group.networks.get(&old.uuid) else { continue };
+                super::overlaps::check_disjoint(state, &added, group, link)?;
+            }
+            super::overlaps::reserve_node_addresses(state, facts, &mut new);
+        }
         let before = old.external_addresses();
         let after = new.external_addresses();
         let is_lost = |ip| !new.covers(ip) || (after.contains(ip) && !before.contains(ip));

@@ -22,7 +22,7 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         !evidence.active_changes.instances.contains(&instance.name)
             && !instance.tags.iter().any(is_merge_tag)
     };
-    let cluster_ips: BTreeSet<_> = state.cluster_addresses().map(|address| address.0).collect();
+    let host_addresses = super::addresses::list_host_addresses(scope);
     for instance in scope.instances.iter().filter(|instance| is_stable(instance)) {
         let name = instance.name.as_str();
         let condition = instance_problems(state, &evidence.observed, instance);
@@ -42,24 +42,14 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
                 }
             }
         }
-        for (index, nic) in instance.nics.iter().enumerate() {
-            for ip in nic.addresses().filter(|ip| cluster_ips.contains(ip)) {
-                let key = if nic.ip == Some(ip) { "ip" } else { "ip6" };
-                let text = format!("its address {ip} is also that of a node or the master");
-                findings.add_warning(
-                    Code::InstanceBadNode,
-                    name,
-                    text,
-                    format!("run `gnt-instance modify --net {index}:modify,{key}=ADDRESS {name}`"),
-                );
-            }
-        }
+        super::addresses::check_instance(scope, &host_addresses, instance, findings);
         let policy_violations = find_violations(&policy, cluster, instance);
         if !policy_violations.is_empty() {
             let fix = format!("run `gnt-instance modify {name}`, or change the group's policy");
             findings.add_warning(Code::InstancePolicy, name, policy_violations.join(", "), fix);
         }
     }
+    super::addresses::check_pools(scope, findings);
     check_watcher_retries(scope, findings);
     check_detached_disks(scope, findings);
 }

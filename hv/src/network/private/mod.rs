@@ -20,7 +20,7 @@ use gantry_model::config::Nic;
 
 pub use self::diagnosis::diagnose;
 pub use self::provider::Provider;
-pub use self::survey::{list_own_addresses, resolve_host, survey};
+pub use self::survey::{list_host_addresses, list_own_addresses, resolve_host, survey};
 pub use self::tools::check_support;
 pub use self::topology::{Peer, TOPOLOGY_FILE, Topology};
 use super::links::check_mtu;

@@ -21,6 +21,12 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A route with a shorter prefix is a default route. VPNs split that into two halves.
 const PREFIX_LEN_MIN: u8 = 8;
 
+/// The routable addresses of this machine, outside the private networks.
+#[must_use]
+pub fn list_host_addresses() -> Vec<IpAddr> {
+    list_uplinks().into_values().flatten().collect()
+}
+
 /// The interfaces that have a routable address outside the private networks, with those addresses.
 pub(super) fn list_uplinks() -> BTreeMap<String, Vec<IpAddr>> {
     let mut uplinks = BTreeMap::<_, Vec<_>>::new();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
+use gantry_model::config::Instance;
 use gantry_model::config::{
     Address, Defaults, Network, Nic, NicMode, NicOverrides, Subnet, parse_mac,
 };
@@ -16,6 +17,7 @@ use gantry_model::opcodes::{IpChoice, NicRequest};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::facts::Facts;
 
+use crate::network::overlaps::find_user_on_link;
 use crate::steps::guest;
 use crate::{wrong_input, wrong_state};
 
@@ -273,6 +275,12 @@ impl NicBuilder<'_> {
         former
     }
 
+    /// Returns an instance that has the address on the network's link, in whichever network.
+    fn find_neighbor(&self, network: &Network, address: Address) -> Option<&Instance> {
+        let link = self.defaults.connection(network.uuid)?;
+        find_user_on_link(self.state, self.defaults.group?.uuid, link, address.0, self.instance)
+    }
+
     fn find_free_address(
         &self,
         network: &Network,
@@ -293,6 +301,7 @@ impl NicBuilder<'_> {
                 && !cluster_addresses.contains(address)
                 && !former.contains_key(address)
                 && !has_address(others, network, *address)
+                && self.find_neighbor(network, *address).is_none()
         };
         let free = network.allocatable_addresses(subnet).addresses().find(is_free);
         free.map(|address| address.0).ok_or_else(|| {
@@ -317,6 +326,13 @@ impl NicBuilder<'_> {
             format!("IP address {ip} of network {name} is in use by {owner}")
         } else if has_address(others, network, ip) {
             format!("another interface of the instance has IP address {ip}")
+        } else if self.conflicts_check
+            && let Some(other) = self.find_neighbor(network, ip)
+        {
+            format!(
+                "instance {} has IP address {ip} on the same link; --no-conflicts-check takes it",
+                other.name
+            )
         } else if self.conflicts_check
             && let Some(user) = self.former_addresses(network).remove(&ip)
         {

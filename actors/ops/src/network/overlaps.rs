@@ -1,0 +1,90 @@
+//! Keeps addresses unique on a link, which several networks and the nodes themselves may share.
+
+use std::net::IpAddr;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Address, Instance, LinkKind, Network, NicParams, NodeGroup};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{GroupUuid, InstanceUuid};
+use gantry_model::rpc::facts::{Fact, Facts};
+
+use crate::{format_names, wrong_state};
+
+fn is_same_link(a: &NicParams, b: &NicParams) -> bool {
+    a.mode.link_kind() == b.mode.link_kind() && a.link == b.link && a.vlan == b.vlan
+}
+
+/// Fails if another network on this link of the group has addresses of `network`.
+pub(super) fn check_disjoint(
+    state: &ClusterState,
+    network: &Network,
+    group: &NodeGroup,
+    link: &NicParams,
+) -> Result<(), Fault> {
+    let subnets = |network: &Network| network.subnet.into_iter().chain(network.subnet6);
+    let neighbors = group
+        .networks
+        .iter()
+        .filter(|(uuid, other)| **uuid != network.uuid && is_same_link(link, other));
+    for other in neighbors.filter_map(|(uuid, _)| state.networks.get(uuid)) {
+        if let Some(subnet) =
+            subnets(other).find(|theirs| subnets(network).any(|ours| ours.overlaps(*theirs)))
+        {
+            return Err(wrong_state(format!(
+                "network {} overlaps {subnet} of network {} on {} in group {}, so two guests could \
+                 get the same address",
+                network.name, other.name, link.link, group.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns an instance of the group, apart from `own`, that has the address on this link.
+pub(crate) fn find_user_on_link<'a>(
+    state: &'a ClusterState,
+    group: GroupUuid,
+    link: &NicParams,
+    ip: IpAddr,
+    own: Option<InstanceUuid>,
+) -> Option<&'a Instance> {
+    let defaults = state.defaults_in(group).filter(|_| link.mode.link_kind() != LinkKind::None)?;
+    state.instances_with_address(ip).into_iter().find(|other| {
+        let mut nics = other.nics.iter().filter(|nic| nic.addresses().any(|address| address == ip));
+        Some(other.uuid) != own
+            && state.group_of(other.primary) == Some(group)
+            && nics.any(|nic| is_same_link(link, &defaults.nic_parameters(nic)))
+    })
+}
+
+/// Whether the network could give this address to a guest.
+pub(crate) fn is_assignable(state: &ClusterState, network: &Network, address: Address) -> bool {
+    network.private.is_none()
+        && network.covers(address)
+        && !network.external_addresses().contains(address)
+        && state.cluster_addresses().all(|known| known != address)
+}
+
+/// Reserves the addresses that nodes have reported in their health checks, such as those of another
+/// family on their bridge. Returns a line for the job log if there are any.
+pub(super) fn reserve_node_addresses(
+    state: &ClusterState,
+    facts: &Facts,
+    network: &mut Network,
+) -> Option<String> {
+    let mut addresses = Vec::new();
+    for (_, _, fact) in &facts.answers {
+        if let Fact::HealthReport(report) = fact {
+            addresses.extend(report.addresses.iter().copied().map(Address));
+        }
+    }
+    addresses.retain(|address| {
+        is_assignable(state, network, *address)
+            && state.address_owner(network.uuid, *address).is_none()
+    });
+    addresses.sort();
+    addresses.dedup();
+    network.reserved.extend(addresses.iter().copied());
+    format_names(addresses)
+        .map(|list| format!(" - INFO: Nodes have these addresses, so they are reserved: {list}"))
+}
