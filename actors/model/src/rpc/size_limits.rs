@@ -249,6 +249,7 @@ impl HealthReport {
         });
         shorten_definitions(&mut self.definitions, &mut TextBudget::new());
         TextBudget::new().fit_texts(&mut self.unknown_volumes);
+        TextBudget::new().fit_texts(&mut self.missing_files);
         self.unknown_replicas.truncate(POOLS_MAX);
         self.addresses.truncate(POOLS_MAX);
         self.disks.truncate(VOLUMES_MAX);

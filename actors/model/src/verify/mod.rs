@@ -34,6 +34,8 @@ pub struct HealthCheck {
     /// The images of which the node must have a copy.
     #[serde(default)]
     pub images: Vec<(ImageUuid, ImageName)>,
+    /// The files and directories that guests need if they start on the node.
+    pub guest_files: BTreeSet<String>,
     /// The bridges that the guests in the node's group use.
     pub bridges: Vec<String>,
     /// The private networks that must work.
@@ -80,6 +82,8 @@ pub struct HealthReport {
     pub device_sizes: Option<(MiB, MiB)>,
     /// The node's OS definitions, in the order of the search path.
     pub definitions: Vec<OsDefinition>,
+    /// The `guest_files` that do not exist.
+    pub missing_files: Vec<String>,
     /// The addresses of its interfaces, without loopback and link-local ones.
     pub addresses: Vec<std::net::IpAddr>,
     /// The neighbors that the node could not connect to.

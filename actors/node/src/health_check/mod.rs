@@ -102,13 +102,20 @@ pub(crate) async fn examine_backend(
 
 pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let (findings, unreachable_neighbors, firewall_problem, network_problems) = tokio::join!(
+    let answers = tokio::join!(
         check_storage(env, check),
+        find_missing_files(env, check),
         neighbors::find_unreachable(env, check),
         crate::firewall::find_problem(env),
         crate::networks::find_problems(env, check)
     );
+    let (findings, missing_files, unreachable_neighbors, firewall_problem, network_problems) =
+        answers;
     let mut findings = HealthReport { version, unreachable_neighbors, ..findings };
+    match missing_files {
+        Ok(paths) => findings.missing_files = paths,
+        Err(problem) => findings.problems.push(problem),
+    }
     if env.machine.has_network() {
         findings.addresses = gantry_hv::network::private::list_host_addresses();
     }
@@ -140,6 +147,20 @@ pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthRe
         }
     }
     HealthReport { time: env.now(), ..findings }
+}
+
+/// The files may be on a file server that hangs.
+async fn find_missing_files(env: &NodeEnv, check: &HealthCheck) -> Result<Vec<String>, Problem> {
+    let mut paths = Vec::from_iter(check.guest_files.iter().cloned());
+    if paths.is_empty() {
+        return Ok(paths);
+    }
+    let look = move || {
+        paths.retain(|path| !std::path::Path::new(path).exists());
+        paths
+    };
+    let found = env.run_on_remote_file("look for the files of guests", look).await;
+    found.map_err(|error| failed_check(Code::NodeSetup, &ErrorChain(&error)))
 }
 
 fn failed_check(code: Code, reason: &dyn std::fmt::Display) -> Problem {

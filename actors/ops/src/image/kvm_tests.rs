@@ -8,9 +8,10 @@ use gantry_model::params::{
 };
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::rpc::facts::FactQuery;
+use gantry_model::verify::HealthReport;
 use serde_json::{Value, json};
 
-use crate::fixture::{Fixture, all_steps, node_id};
+use crate::fixture::{FakeNodes, Fixture, all_steps, node_id};
 use crate::samples::images::with_image;
 use crate::samples::model::{modify, op};
 use crate::samples::{create, create_mirrored, failover, migrate, without_nodes};
@@ -351,4 +352,27 @@ fn verify_asks_the_nodes_for_their_copies_of_an_iso() {
     let checks = build_health_checks(&with_iso().state, CheckDepth::Routine, &|_| true);
     let names = checks[&node_id(2)].images.iter().map(|(_, name)| name.as_str());
     assert_eq!(Vec::from_iter(names), ["netinst"]);
+}
+
+#[test]
+fn verify_names_the_nodes_that_lack_a_file_which_a_start_needs() {
+    let mut fixture = kvm_cluster();
+    let hvparams = with_hvparams(json!({ "cdrom_image_path": "/srv/a.iso" })).hvparams;
+    fixture.run(InstanceCreate { hvparams, ..create_mirrored() });
+    let checks = crate::verify::build_health_checks(
+        &fixture.state,
+        crate::verify::CheckDepth::Routine,
+        &|_| true,
+    );
+    assert_eq!([1, 2, 3].map(|number| checks[&node_id(number)].guest_files.len()), [0, 1, 1]);
+
+    let report = HealthReport {
+        missing_files: vec!["/srv/a.iso".to_owned()],
+        ..FakeNodes::healthy_report()
+    };
+    fixture.nodes.health_reports.insert(node_id(3), report);
+    let verify = op("CLUSTER_VERIFY_GROUP", json!({ "group_name": "default" }));
+    let steps = all_steps(&verify, &fixture.check(&verify).expect("it is never refused"));
+    let report = steps[0].log_message.as_deref().expect("it reports");
+    assert!(report.contains("could not start on node3, where its cdrom_image_path"), "{report}");
 }

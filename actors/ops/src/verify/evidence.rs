@@ -98,6 +98,13 @@ pub fn build_health_checks(
                 add_providers(check, cluster, instance);
             }
         }
+        for (_, path) in super::guest_files::list(cluster, instance) {
+            for node in super::guest_files::possible_hosts(state, instance) {
+                if let Some(check) = checks.get_mut(&node.uuid) {
+                    check.guest_files.insert(path.clone());
+                }
+            }
+        }
         let group = state.group_of(instance.primary).zip(state.defaults_on(instance.primary));
         let is_real = instance.hypervisor() != HypervisorKind::Fake;
         let Some((group, defaults)) = group.filter(|_| is_real) else { continue };

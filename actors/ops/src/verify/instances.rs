@@ -1,7 +1,5 @@
 //! Checks of the instances in a node group.
 
-use std::collections::BTreeSet;
-
 use gantry_engine::guests::{MigrationBlocker, find_observed_blocker};
 use gantry_engine::query::{InstanceProblems, instance_problems};
 use gantry_model::config::disks::DiskProblem;
@@ -23,6 +21,7 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
             && !instance.tags.iter().any(is_merge_tag)
     };
     let host_addresses = super::addresses::list_host_addresses(scope);
+    let lacks_files = super::guest_files::is_any_missing(scope);
     for instance in scope.instances.iter().filter(|instance| is_stable(instance)) {
         let name = instance.name.as_str();
         let condition = instance_problems(state, &evidence.observed, instance);
@@ -30,6 +29,9 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         check_running_guest(scope, instance, findings);
         check_disk_problems(instance, &condition, findings);
         super::firmware_and_cds::check(scope, instance, findings);
+        if lacks_files {
+            super::guest_files::check(scope, instance, findings);
+        }
         for node in instance.nodes().filter_map(|node| state.nodes.get(&node)) {
             check_on_node(scope, instance, node, findings);
             let Some((record, _)) = evidence.health_report(node) else { continue };

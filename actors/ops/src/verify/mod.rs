@@ -10,6 +10,7 @@ mod config;
 mod evidence;
 mod fencing;
 mod firmware_and_cds;
+mod guest_files;
 pub mod incidents;
 mod instances;
 mod nodes;
