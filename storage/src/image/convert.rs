@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use super::file::ImageFile;
 use super::format::{ImageFormat, ImageProblem};
+use super::gzip;
 use super::size::ImageBytes;
 use crate::error::StorageError;
 
@@ -138,7 +139,23 @@ impl ImageFile {
             written.map_err(disk.write_error())?;
             offset = end;
         }
-        program.wait().map(|()| offset).map_err(|source| self.conversion_error(source))
+        self.finish_decompressor(program, offset).map(|()| offset)
+    }
+
+    /// Waits for a decompressor whose output has ended after `n_bytes`.
+    pub(super) fn finish_decompressor(
+        &self,
+        program: SandboxedChild,
+        n_bytes: u64,
+    ) -> Result<(), StorageError> {
+        let Err(error) = program.wait() else { return Ok(()) };
+        let is_warning = self.format() == ImageFormat::Gzip
+            && matches!(&error, CommandError::Failed { status, .. }
+                if status.code() == Some(gzip::WARNING_EXIT_CODE));
+        if is_warning && gzip::ends_with_stream(self, n_bytes).map_err(self.read_error())? {
+            return Ok(());
+        }
+        Err(self.conversion_error(error))
     }
 
     /// Starts the decompressor, and returns it with the pipe that carries its output.

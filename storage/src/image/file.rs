@@ -107,7 +107,7 @@ impl ImageFile {
         let n_bytes = read_full(&mut content, &mut head).map_err(self.read_error())?;
         head.truncate(n_bytes);
         if n_bytes < HEAD_BYTES {
-            program.wait().map_err(|source| self.conversion_error(source))?;
+            self.finish_decompressor(program, n_bytes as u64)?;
         }
         Ok(head)
     }

@@ -9,6 +9,7 @@ mod checksum;
 mod convert;
 mod file;
 mod format;
+mod gzip;
 mod size;
 
 pub use checksum::{find_checksum, sha256_of, verify_checksum};

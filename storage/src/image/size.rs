@@ -55,8 +55,7 @@ pub(super) fn read_virtual_size(
     match format {
         ImageFormat::Raw => Ok(image.length()),
         ImageFormat::Gzip => {
-            let end = image.read(image.length().saturating_sub(4), 4)?;
-            let size = le32(&end, 0).map_or(0, u64::from);
+            let size = super::gzip::read_stored_size(image)?.map_or(0, u64::from);
             // A truncated file ends in arbitrary bytes, which are rarely a valid disk size.
             Ok(if size.is_multiple_of(SECTOR_BYTES) { size } else { 0 })
         }

@@ -181,6 +181,19 @@ async fn more_data_than_the_disk_has_is_an_error() {
 }
 
 #[tokio::test]
+async fn a_little_data_may_follow_a_gzip_stream_but_not_the_rest_of_a_damaged_image() {
+    let fixture = ImageFixture::with_disk(MiB(3)).await;
+    fixture.write_raw(2 * MIB);
+    let stream = fixture.run("/usr/bin/gzip", "-c raw").await;
+    std::fs::write(fixture.path("signed"), [&stream[..], b"{ signature }"].concat())
+        .expect("written");
+    fixture.write("signed").await.expect("the content is complete");
+    std::fs::write(fixture.path("damaged"), [stream, vec![b'x'; 100_000]].concat())
+        .expect("written");
+    fixture.write("damaged").await.expect_err("much of it is not understood");
+}
+
+#[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn a_damaged_image_is_an_error_that_names_it() {
     let fixture = ImageFixture::with_disk(MiB(8)).await;

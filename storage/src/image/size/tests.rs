@@ -101,6 +101,17 @@ fn a_gzip_file_ends_with_its_size_unless_its_end_is_missing() {
 }
 
 #[test]
+fn the_size_of_an_openwrt_image_is_before_its_metadata() {
+    let block = |data: &[u8]| {
+        let length = u32::try_from(data.len() + 16).expect("short");
+        [data, b"FWx0", &[0; 8], &length.to_be_bytes()].concat()
+    };
+    let stream = [&b"\x1f\x8b\x08..."[..], &(1_u32 << 20).to_le_bytes()].concat();
+    let file = [stream, block(b"{}"), block(&[b'#'; 80])].concat();
+    assert_eq!(size(ImageFormat::Gzip, &file), Ok(1 << 20));
+}
+
+#[test]
 fn the_disk_size_is_read_from_the_partition_table() {
     for sector in [512, 4096] {
         let mut head = vec![0; 8192];
