@@ -2,6 +2,7 @@
 
 mod gateway;
 pub(crate) mod inspect;
+mod scripts;
 
 use std::path::Path;
 use std::sync::Arc;

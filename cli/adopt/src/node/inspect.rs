@@ -113,6 +113,9 @@ async fn check_installation(
             "it lacks the service `gantry`; install the package, or run `gantry install`",
         );
     }
+    if inspection.hypervisors.contains(&HypervisorKind::Kvm) {
+        super::scripts::check(node, report).await;
+    }
     for file in gateway::find_conflicts()? {
         report.obstacle(node, format!("Ganeti's file would replace {file}; move that away"));
     }
