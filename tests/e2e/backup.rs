@@ -4,7 +4,7 @@
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 
-use crate::fixture::{Cluster, Output, eventually};
+use crate::fixture::{Cluster, Output, Program, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start -H fake -n node1.t web1.t";
 
@@ -157,10 +157,10 @@ fn a_failed_import_leaves_no_instance() {
     assert_eq!((cluster.list_instances().len(), cluster.list_disk_files().len()), (1, 1));
 }
 
-/// Calls `interrupt` while a second export is half written, and returns the export's error message.
-/// The export script waits for the file `go`.
-fn interrupt_export(interrupt: fn(&mut Cluster)) -> String {
-    let mut cluster = Cluster::with_nodes(2);
+/// Returns a cluster with an export, and the client of a second one that is half written. The
+/// export script waits for the file `go`.
+fn start_second_export() -> (Cluster, Program) {
+    let cluster = Cluster::with_nodes(2);
     define_os(&cluster, 2, "echo first", "");
     add_instance(&cluster, "-o tiny --no-nics");
     let export = ["backup", "export", "-n", "node2.t", "--remove-instance", "-f", "web1.t"];
@@ -171,6 +171,12 @@ fn interrupt_export(interrupt: fn(&mut Cluster)) -> String {
     let client = cluster.spawn(1, &export);
     let os = cluster.node(1).state_dir.join("os/tiny");
     eventually("the script runs", || os.join("half").exists().then_some(()));
+    (cluster, client)
+}
+
+/// Calls `interrupt` while a second export is half written, and returns the export's error message.
+fn interrupt_export(interrupt: fn(&mut Cluster)) -> String {
+    let (mut cluster, client) = start_second_export();
     interrupt(&mut cluster);
     let message = client.wait().failure(1).to_owned();
     assert_eq!(
@@ -212,12 +218,16 @@ fn an_export_whose_source_dies_leaves_the_previous_one() {
 }
 
 #[test]
-fn an_export_whose_target_dies_leaves_the_previous_one() {
-    interrupt_export(|cluster| {
-        cluster.kill(2);
-        cluster.start(2);
-        end_script(cluster, "0");
-    });
+fn an_export_continues_after_a_restart_of_its_target() {
+    let (mut cluster, client) = start_second_export();
+    let data = read_disk(&cluster, "web1.t");
+    cluster.kill(2);
+    cluster.start(2);
+    end_script(&cluster, "0");
+    client.wait().success();
+    let mut files =
+        std::fs::read_dir(export_dir(&cluster, 2).join("web1.t")).expect("lists").flatten();
+    assert!(files.any(|file| std::fs::read(file.path()).is_ok_and(|bytes| bytes == data)));
 }
 
 /// Runs `backup move` with these options from the cluster `old` to the cluster `new`.

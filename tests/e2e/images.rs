@@ -6,6 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
+
 use crate::backup::{disk_path, read_disk, run};
 use crate::fixture::{Cluster, Output, eventually};
 
@@ -255,6 +258,26 @@ fn a_download_restarts_after_a_crash_of_its_daemon() {
         (list_images(&cluster).as_str(), list_stored_files(&cluster, 1).len()),
         ("tiny:3:node1.t\n", 1)
     );
+}
+
+#[test]
+fn a_copy_continues_after_a_restart_of_the_node_that_has_the_image() {
+    let mut cluster = Cluster::with_nodes(2);
+    let file = cluster.write_guest_image();
+    run(&cluster, &format!("image add -n node2.t --name tiny {file}")).success();
+    // Opening a named pipe blocks, which holds the transfer until the daemon is killed.
+    let stored = list_stored_files(&cluster, 2).remove(0);
+    let aside = cluster.dir.join("aside");
+    std::fs::rename(&stored, &aside).expect("renamed");
+    mkfifo(&stored, Mode::S_IRWXU).expect("made");
+    let line = format!("{ADD} -o image:tiny -n node1.t web1.t");
+    let client = cluster.spawn(1, &line.split(' ').collect::<Vec<_>>());
+    eventually("the copy begins", || client.stdout().contains("copying image").then_some(()));
+    cluster.kill(2);
+    std::fs::rename(&aside, &stored).expect("renamed");
+    cluster.start(2);
+    client.wait().success();
+    assert!(read_disk(&cluster, "web1.t").starts_with(&std::fs::read(file).expect("reads")));
 }
 
 #[test]

@@ -69,7 +69,9 @@ impl JobMachine {
                 canceled.chain = vec![step.name.clone(), fault.one_line()];
                 Some(canceled)
             }
-            StepResult::Failed(_) if step.may_fail => None,
+            StepResult::Failed(fault) if step.may_fail || (step.is_retried && fault.retryable) => {
+                None
+            }
             StepResult::Failed(fault) => {
                 let mut fault = fault.clone();
                 if let Some(hint) = &step.failure_hint {

@@ -167,6 +167,9 @@ pub struct Step {
     pub undo_if_canceled: bool,
     /// Whether the opcode continues if the step fails. The failure becomes a warning.
     pub may_fail: bool,
+    /// Whether the opcode continues after a retryable fault, because it then repeats the step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retried: bool,
     /// What the operator can do if the failure of this step ends the opcode. It is appended to the
     /// error message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -202,6 +205,7 @@ impl Step {
             undo: None,
             undo_if_canceled: false,
             may_fail: false,
+            is_retried: false,
             failure_hint: None,
             log_message: None,
             keeps: None,

@@ -63,7 +63,8 @@ fn apply_export_call(exports: &Exports, call: &NodeExport) -> io::Result<Vec<Str
         }
         NodeExport::Abandon { name, .. } => exports.abandon(name)?,
         NodeExport::Remove { name, except } => exports.remove(name, except.as_deref())?,
-        NodeExport::Offer { .. }
+        NodeExport::Resume { .. }
+        | NodeExport::Offer { .. }
         | NodeExport::OfferCrossCluster { .. }
         | NodeExport::Withdraw { .. } => {}
     }
@@ -73,7 +74,8 @@ fn apply_export_call(exports: &Exports, call: &NodeExport) -> io::Result<Vec<Str
 /// Grants or revokes the access of other nodes and clusters.
 async fn change_grants(transfers: &Transfers, call: NodeExport) -> Result<(), ActorError> {
     match call {
-        NodeExport::Begin { name, instance, from } => {
+        NodeExport::Begin { name, instance, from }
+        | NodeExport::Resume { name, instance, from } => {
             let access = DumpAccess::Write(name);
             transfers.grant(Grant::Dumps { instance, to: from, access }).await
         }

@@ -4,9 +4,11 @@
 
 pub(crate) mod download;
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -33,8 +35,8 @@ use super::disk::{
     write_raw_image,
 };
 use super::exports::dump::{
-    Canceled, DUMP_TIMEOUT, Sink, Source, TransferControl, copy_dump, read_status, send_status,
-    transfer_fault,
+    Canceled, DUMP_TIMEOUT, Sink, Source, TransferControl, copy_dump, is_interruption, read_status,
+    send_status, transfer_fault,
 };
 use super::instance::detach_all;
 use crate::bulk::connect;
@@ -42,6 +44,11 @@ use crate::call_output::Reporter;
 use crate::calls::deadline::call_deadline;
 use crate::env::NodeEnv;
 use crate::storage::images::ImageFiles;
+
+/// How often a node is asked for an image again after an interruption, and how long apart. This
+/// covers a restart of its daemon. More would delay the error if the node is dead.
+const FETCH_RETRIES_MAX: u32 = 4;
+const FETCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The file that becomes the first copy of an image.
 const NEW_FILE: &str = "new";
@@ -264,31 +271,41 @@ async fn fetch(
     {
         return Ok(CallOutcome::default());
     }
+    let fetch_from = async |node: NodeUuid, address: &str| {
+        let mut stream = connect::<ImageCopy>(env.link.get(), node, address, &image).await?;
+        let first = read_status(&mut stream).await??;
+        let new_files = files.clone();
+        let name = part.clone();
+        let file = run_disk_io(env, move || {
+            new_files.create(&name).and_then(|file| file.set_len(bytes).map(|()| file))
+        });
+        let sink = DumpWriter::new(file.await?, DumpTarget::Disk { bytes, is_blank: true });
+        let source = Source::Stream(&mut stream, Some(first));
+        copy_dump(env, source, Sink::Local(sink), call_deadline(DUMP_TIMEOUT).into()).await?;
+        let files = files.clone();
+        let name = part.clone();
+        let content = content.clone();
+        run_disk_io(env, move || files.commit(&name, Some(&content))).await
+    };
     let mut warnings = Vec::new();
-    for (node, address) in from {
-        let fetched = async {
-            let mut stream = connect::<ImageCopy>(env.link.get(), *node, address, &image).await?;
-            let first = read_status(&mut stream).await??;
-            let new_files = files.clone();
-            let name = part.clone();
-            let file = run_disk_io(env, move || {
-                new_files.create(&name).and_then(|file| file.set_len(bytes).map(|()| file))
-            });
-            let sink = DumpWriter::new(file.await?, DumpTarget::Disk { bytes, is_blank: true });
-            let source = Source::Stream(&mut stream, Some(first));
-            copy_dump(env, source, Sink::Local(sink), call_deadline(DUMP_TIMEOUT).into()).await?;
-            let files = files.clone();
-            let name = part.clone();
-            let content = content.clone();
-            run_disk_io(env, move || files.commit(&name, Some(&content))).await
-        };
-        let Err(error) = fetched.await else {
+    let mut sources: VecDeque<_> =
+        from.iter().map(|(node, address)| (*node, address.clone(), 0)).collect();
+    while let Some((node, address, n_retries)) = sources.pop_front() {
+        if n_retries > 0 {
+            tokio::time::sleep(FETCH_RETRY_DELAY).await;
+            gantry_host::stall::report_progress();
+        }
+        let Err(error) = fetch_from(node, &address).await else {
             return Ok(CallOutcome { warnings, ..CallOutcome::default() });
         };
         if error.is::<Canceled>() {
             return Err(error);
         }
-        warnings.push(format!("No image from {address}: {}", ErrorChain(&*error)));
+        if is_interruption(&error) && n_retries < FETCH_RETRIES_MAX {
+            sources.push_back((node, address, n_retries + 1));
+        } else {
+            warnings.push(format!("No image from {address}: {}", ErrorChain(&*error)));
+        }
     }
     if from.is_empty() {
         warnings.push("this node has lost its copy, and no online node has another".into());

@@ -30,6 +30,7 @@ use crate::steps::disk_damage::{check_intact, check_not_reverting};
 use crate::steps::exports::{compression_level, config};
 use crate::steps::growth::check_finished;
 use crate::steps::mirror::Replicas;
+use crate::steps::transfer::with_retries;
 use crate::steps::{disk_sizes, guest};
 use crate::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, format_names, log_entry, require_answer,
@@ -363,7 +364,7 @@ impl LogicalUnit for BackupExport {
     }
 
     /// If the export fails while the guest is down, the watcher starts the guest again.
-    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { instance, target, .. } = plan;
         let name = || instance.name.clone();
         let id = instance.uuid;
@@ -386,10 +387,14 @@ impl LogicalUnit for BackupExport {
         let finish = on_target(NodeExport::Finish { name: name(), instance: id, config });
         let finish = Step::new("finish the export", finish).settles();
         match snapshot_pairs(instance).filter(|_| plan.uses_snapshots) {
-            Some(pairs) => steps.extend(snapshot_export_steps(plan, pairs, finish)),
+            Some(pairs) => steps.extend(snapshot_export_steps(plan, pairs, finish, done)),
             None => {
-                let dumps =
-                    dump_steps(plan, &instance.volumes(instance.primary), DumpDirection::Export);
+                let dumps = dump_steps(
+                    plan,
+                    &instance.volumes(instance.primary),
+                    DumpDirection::Export,
+                    done,
+                );
                 steps.extend(
                     Replicas::for_node(instance, instance.primary).wrap_in_promotion(dumps),
                 );
@@ -426,7 +431,12 @@ impl LogicalUnit for BackupExport {
     }
 }
 
-fn snapshot_export_steps(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Vec<Step> {
+fn snapshot_export_steps(
+    plan: &Plan,
+    pairs: Vec<(Volume, Volume)>,
+    finish: Step,
+    done: &[StepRecord],
+) -> Vec<Step> {
     let instance = plan.instance.uuid;
     let hypervisor = plan.instance.hypervisor();
     let capture = |take| {
@@ -438,7 +448,7 @@ fn snapshot_export_steps(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step
     let mut steps = vec![Step::new("take snapshots", capture(true)).undone_by(capture(false))];
     steps.extend(restart_steps(plan));
     let snapshots: Vec<_> = pairs.iter().map(|(_, snapshot)| snapshot.clone()).collect();
-    steps.extend(dump_steps(plan, &snapshots, DumpDirection::ExportSnapshot));
+    steps.extend(dump_steps(plan, &snapshots, DumpDirection::ExportSnapshot, done));
     // Remove the snapshots first, because nothing is rolled back once the export is finished.
     steps.extend([Step::new("remove the snapshots", capture(false)).may_fail(), finish]);
     steps
@@ -462,7 +472,19 @@ fn restart_steps(plan: &Plan) -> Vec<Step> {
     ]
 }
 
-fn dump_steps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step> {
+fn dump_steps(
+    plan: &Plan,
+    sources: &[Volume],
+    direction: DumpDirection,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let Plan { instance, node, target, .. } = plan;
+    let resume = NodeExport::Resume {
+        name: instance.name.clone(),
+        instance: instance.uuid,
+        from: node.uuid,
+    };
+    let resume = Step::new("resume the export", StepAction::call(target.uuid, resume));
     let dump = |((source, disk), size): ((&Volume, &Disk), &MiB)| {
         let script = plan.scripts.as_ref();
         let call = InstanceDump {
@@ -479,5 +501,6 @@ fn dump_steps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<
         Step::new(format!("export disk {}", disk.index), StepAction::call(plan.node.uuid, call))
             .with_message(format!("Exporting disk/{} to {}", disk.index, plan.target.name))
     };
-    sources.iter().zip(&plan.instance.disks).zip(&plan.sizes).map(dump).collect()
+    let dumps = sources.iter().zip(&plan.instance.disks).zip(&plan.sizes).map(dump);
+    dumps.flat_map(|step| with_retries(&step, &resume, done)).collect()
 }

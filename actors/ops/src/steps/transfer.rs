@@ -13,6 +13,26 @@ use crate::steps::wipe::split_into_chunks;
 const RETRIES_MAX: usize = 4;
 const RETRY_DELAY: Millis = Millis(5_000);
 
+/// Returns the attempts of a transfer so far. After an interruption it waits, lets `reopen` grant
+/// the access again, and repeats the whole step. Any other failure ends the opcode.
+pub(crate) fn with_retries(step: &Step, reopen: &Step, done: &[StepRecord]) -> Vec<Step> {
+    let attempts = done.iter().filter(|record| record.step.action == step.action);
+    let n_failed = attempts.filter(|record| record.has_failed()).count().min(RETRIES_MAX);
+    let mut steps = Vec::new();
+    for n_retries in 0..=n_failed {
+        if n_retries > 0 {
+            steps.push(wait_step());
+            steps.push(reopen.clone());
+        }
+        steps.push(Step { is_retried: n_retries < RETRIES_MAX, ..step.clone() });
+    }
+    steps
+}
+
+fn wait_step() -> Step {
+    Step::new("wait before the next attempt", StepAction::Wait { duration: RETRY_DELAY })
+}
+
 /// A copy of the volume `from` on node `source` to the volume `to` on node `target`.
 pub(crate) struct Transfer<'a> {
     pub(crate) source: &'a Node,
@@ -65,10 +85,7 @@ impl Transfer<'_> {
                     break;
                 }
                 n_retries += 1;
-                steps.push(Step::new(
-                    "wait before the next attempt",
-                    StepAction::Wait { duration: RETRY_DELAY },
-                ));
+                steps.push(wait_step());
                 steps.push(offer_step());
             }
         }

@@ -69,6 +69,8 @@ pub enum DumpDirection {
 pub enum NodeExport {
     /// Starts an export, which is not listed yet, and allows the node `from` to write its dumps.
     Begin { name: InstanceName, instance: InstanceUuid, from: NodeUuid },
+    /// Allows `from` to write the dumps again. A restart of the daemon ends that permission.
+    Resume { name: InstanceName, instance: InstanceUuid, from: NodeUuid },
     /// Completes the export. Only now does it replace the previous export.
     Finish { name: InstanceName, instance: InstanceUuid, config: Box<ExportConfig> },
     /// Removes the leftovers of an incomplete export.

@@ -17,6 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_backup::BackupError;
 use gantry_hv::{DeadlineState, ShutdownDeadline};
+use gantry_link::BulkError;
 use gantry_link::BulkStream;
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::ids::NodeUuid;
@@ -303,8 +304,17 @@ pub(crate) fn transfer_fault(error: &Failure, attempted: &str) -> Fault {
         Some(BackupError::VerificationFailed(_, damaged)) => {
             fault.with_detail(FaultDetail::DamagedBackups(damaged.clone()))
         }
+        _ if is_interruption(error) => fault.into_retryable(),
         _ => fault,
     }
+}
+
+/// Whether the other node was unreachable or has gone away, as during a restart of its daemon.
+pub(crate) fn is_interruption(error: &Failure) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(BulkError::Unreachable { .. } | BulkError::Interrupted { .. })
+    )
 }
 
 async fn dump_raw(

@@ -30,6 +30,7 @@ use crate::steps::exports::machine::{ImportedMachine, original_name, read_identi
 use crate::steps::exports::{compression_level, config};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
+use crate::steps::transfer::with_retries;
 use crate::{HookEnv, format_names, repository, require_answer, wrong_input};
 
 /// The source of an imported instance's disks.
@@ -459,7 +460,9 @@ impl Import {
         let offer =
             StepAction::call(source_node, NodeExport::Offer { path, stamp, instance, to: node });
         let withdraw = StepAction::call(source_node, NodeExport::Withdraw { instance });
-        let offer = Step::new("offer the export", offer).undone_by(withdraw.clone());
+        let offer = Step::new("offer the export", offer);
+        let dumps = dumps.iter().flat_map(|dump| with_retries(dump, &offer, done)).collect();
+        let offer = offer.undone_by(withdraw.clone());
         let mut steps = vec![offer.keep_locks(kept_locks(&plan.instance, false))];
         steps.extend(Replicas::from_volumes(volumes, node).wrap_in_promotion(dumps));
         steps.push(Step::new("withdraw the export", withdraw).may_fail());
