@@ -77,7 +77,7 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
             let connection = endpoint.accept().await.context("endpoint closed")?.await?;
             let (send, recv) = connection.accept_bi().await?;
             // Spawned, because a root future would poll the event queue on every wake-up.
-            tokio::spawn(serve_stream(send, recv)).await?
+            gantry_tasks::spawn_once(serve_stream(send, recv)).await?
         })
     });
     print_to_parent(&addr_rx.recv().context("the endpoint did not start")?.to_string())?;
@@ -170,7 +170,7 @@ pub(crate) fn measure_heartbeat_cpu(interval: Duration, n: usize) -> anyhow::Res
         let before_us = total_cpu_us()?;
         let started_at = Instant::now();
         // Spawned, because a root future would poll the event queue on every wake-up.
-        let sender = tokio::spawn(async move {
+        let sender = gantry_tasks::spawn_once(async move {
             send_heartbeats(&mut streams, interval, n).await.map(|()| streams)
         });
         let _open_streams = sender.await??;
@@ -230,7 +230,8 @@ impl QuinnPeer {
     {
         let (send, recv) = self.streams.take().context("its stream has broken")?;
         let work = work(send, recv);
-        let (result, send, recv) = self.runtime.block_on(async { tokio::spawn(work).await })??;
+        let (result, send, recv) =
+            self.runtime.block_on(async { gantry_tasks::spawn_once(work).await })??;
         self.streams = Some((send, recv));
         Ok(result)
     }
@@ -309,7 +310,7 @@ async fn send_pipelined(
 ) -> anyhow::Result<((), SendStream, RecvStream)> {
     let window = Arc::new(Semaphore::new(in_flight));
     let free = window.clone();
-    let reader = tokio::spawn(async move {
+    let reader = gantry_tasks::spawn_once(async move {
         let mut input = Vec::new();
         let mut n_seen = 0;
         while n_seen < n {

@@ -39,7 +39,11 @@ impl Submitters {
         let stop = Arc::new(AtomicBool::new(false));
         let acks = Arc::new(Mutex::new(Vec::new()));
         let start = || {
-            tokio::spawn(submit_until_stopped(client.clone(), Arc::clone(&stop), Arc::clone(&acks)))
+            gantry_tasks::spawn_once(submit_until_stopped(
+                client.clone(),
+                Arc::clone(&stop),
+                Arc::clone(&acks),
+            ))
         };
         let tasks = (0..n).map(|_| start()).collect();
         Self { stop_flag: stop, acks, tasks }

@@ -8,6 +8,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 /// The workspace crates that each crate may depend on, not counting dev-dependencies.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("gantry-wire", &[]),
+    (TASKS_CRATE, &[]),
     ("gantry-model", &["gantry-wire"]),
     ("gantry-engine", &["gantry-model", "gantry-wire"]),
     ("gantry-placement", &[]),
@@ -164,6 +165,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// The replacement for `tokio::spawn`, which every crate may use.
+const TASKS_CRATE: &str = "gantry-tasks";
+
 /// Crates that put everything together, and so may depend on every crate.
 const UNRESTRICTED_CRATES: &[&str] = &["gantry", "gantry-tests", "gantry-benches"];
 
@@ -223,7 +227,7 @@ fn every_dependency_between_our_crates_is_allowed() {
             violations.push(format!("{package} is not in the table of this test"));
             continue;
         };
-        for name in names.iter().filter(|name| ours.contains(name)) {
+        for name in names.iter().filter(|name| ours.contains(name) && *name != TASKS_CRATE) {
             if !allowed.contains(&name.as_str()) {
                 violations.push(format!("{package} must not depend on {name}"));
             }

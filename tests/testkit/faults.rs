@@ -52,7 +52,7 @@ impl SimCluster {
         let id = self.machine(machine).id();
         let running = self.machine(machine).running.as_ref().expect("it was started");
         let sim = running.power.sim.clone();
-        tokio::spawn(async move {
+        gantry_tasks::spawn_once(async move {
             tokio::time::sleep(after).await;
             sim.pause();
             network.isolate(id);

@@ -156,7 +156,10 @@ impl Assembly {
         };
         let store_slot = Slot::new(member.as_ref().map(|member| member.store.clone()));
         let router = ClusterRouter::new(node, store_slot.clone(), *master.borrow(), revocations);
-        drop(system.spawn_task(follow_announced_master(router.clone(), master.subscribe())));
+        drop(system.spawn_essential(
+            "routing",
+            follow_announced_master(router.clone(), master.subscribe()),
+        ));
         system.set_router(router.clone());
         let node_agent = match start_actors(&system, &router, node_config, journal).await {
             Ok(node_side) => node_side,
@@ -245,7 +248,12 @@ impl Assembly {
         let (Some(member), Some(link)) = (&self.member, self.system.link()) else { return };
         let store = &member.store;
         let addresses = track_node_addresses(link, store.clone());
-        drop(self.system.spawn_task(run_until_set(member.stop_tasks.subscribe(), addresses)));
+        drop(
+            self.system.spawn_essential(
+                "addresses",
+                run_until_set(member.stop_tasks.subscribe(), addresses),
+            ),
+        );
         let config = MasterConfig {
             node: store.node(),
             signer: Arc::clone(&member.signer),
@@ -266,7 +274,7 @@ impl Assembly {
             leader_known: member.leader_known.clone(),
             announced_master: self.announced_master.clone(),
         };
-        drop(self.system.spawn_task(leader.run(member.stop_tasks.subscribe())));
+        drop(self.system.spawn_essential("leadership", leader.run(member.stop_tasks.subscribe())));
     }
 
     /// Waits a few seconds until the leader is known, so that requests to this node do not have to

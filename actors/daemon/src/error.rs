@@ -41,6 +41,9 @@ pub enum DaemonError {
     /// The log has stopped because of a bug, not because of the disk or another member.
     #[error("the log of node {node} has stopped because of an internal error")]
     LogStopped { node: NodeName },
+    /// A background task that the node cannot do without has panicked.
+    #[error("the task {name} has stopped because of an internal error")]
+    TaskFailed { name: &'static str },
     /// Invalid input; the message says which.
     #[error("{0}")]
     Input(String),

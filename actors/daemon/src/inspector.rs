@@ -145,7 +145,8 @@ impl Collector {
     async fn list_own_actors(&self, query: QueryActors) -> Result<ActorList, Fault> {
         let system = self.system.clone();
         let list = move || {
-            let actors = system.actors();
+            let mut actors = system.actors();
+            actors.extend(system.background_tasks());
             let clock = system.platform().clock();
             select_actors(&actors, &query, Now { instant: clock.now(), wall: clock.wall() })
         };

@@ -61,10 +61,15 @@ impl RoleChanger {
         let stop = || self.stop_member_tasks.subscribe();
         let monitor =
             monitor_log(store.clone(), state_dir.clone(), restart.clone(), self.log_failed.clone());
-        drop(system.spawn_task(run_until_set(stop(), monitor)));
-        drop(system.spawn_task(follow_trust(certificates.clone(), store.clone(), stop())));
+        drop(system.spawn_essential("log-monitor", run_until_set(stop(), monitor)));
+        drop(
+            system.spawn_essential(
+                "trust",
+                follow_trust(certificates.clone(), store.clone(), stop()),
+            ),
+        );
         let key_task = track_cluster_key(certificates.clone(), keyring, store.clone());
-        drop(system.spawn_task(run_until_set(stop(), key_task)));
+        drop(system.spawn_essential("cluster-key", run_until_set(stop(), key_task)));
     }
 
     /// Tells the tasks of a Raft member to end, because the node is stopping.

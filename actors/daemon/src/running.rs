@@ -301,6 +301,7 @@ impl RunningNode {
     ///
     /// # Errors
     /// - [`DaemonError::LogStopped`] if the log has stopped because of a bug.
+    /// - [`DaemonError::TaskFailed`] if a task that the node needs has panicked.
     /// - [`DaemonError::Component`] if the log cannot be closed.
     /// - [`DaemonError::StateDir`] if the state of a node that has left cannot be moved aside.
     pub async fn run(
@@ -308,6 +309,7 @@ impl RunningNode {
         stop: impl Future<Output = ()> + Send,
     ) -> Result<NodeExit, DaemonError> {
         let mut stop = std::pin::pin!(stop);
+        let system = self.system().clone();
         let exit = loop {
             tokio::select! {
                 biased;
@@ -319,6 +321,10 @@ impl RunningNode {
                     // The node is in an unknown state. Guests keep running without it.
                     self.stop(NodeExit::Stopped).await?;
                     return Err(DaemonError::LogStopped { node });
+                }
+                panicked = system.wait_for_essential_failure() => {
+                    self.stop(NodeExit::Stopped).await?;
+                    return Err(DaemonError::TaskFailed { name: panicked.name });
                 }
                 () = wait_until_set(&mut self.role_change_requested) => {}
             }
@@ -459,14 +465,14 @@ fn spawn_certificate_tasks(
     let (stop_tx, stop) = watch::channel(false);
     let certificates = &membership.certificates;
     let connect_task = check_on_connect(link.events(), certificates.clone(), stop.clone());
-    drop(assembly.system().spawn_task(connect_task));
+    drop(assembly.system().spawn_essential("certificate-checks", connect_task));
     let renewer = NodeRenewer {
         certificates: certificates.clone(),
         keyring: membership.keyring.clone(),
         store: assembly.store_slot(),
     };
     let platform = platform.clone();
-    drop(assembly.system().spawn_task(async move {
+    drop(assembly.system().spawn_essential("certificate-renewal", async move {
         run_renewal(&renewer, &platform, &renewer.certificates.check_now, stop).await;
     }));
     stop_tx

@@ -28,7 +28,7 @@ pub fn extend_stop_timeout(time: Duration, status: &str) {
 pub fn start_watchdog(system: &System) {
     let Some(timeout) = sd_notify::watchdog_enabled() else { return };
     let clock = system.platform().clock().clone();
-    drop(system.spawn_task(async move {
+    drop(system.spawn_essential("service-watchdog", async move {
         loop {
             notify(&[NotifyState::Watchdog]);
             clock.sleep(timeout / 2).await;

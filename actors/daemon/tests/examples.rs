@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_client::views::{GroupView, InstanceStatusView, JobView, NetworkView};
 use gantry_client::{Client, ClientConfig};
-use gantry_daemon::{NodeOptions, RunningNode, StateDir};
+use gantry_daemon::{DaemonError, NodeOptions, RunningNode, StateDir};
 
 #[path = "../examples/embedded_node.rs"]
 mod embedded_node;
@@ -36,4 +36,17 @@ async fn a_node_runs_in_another_program_and_clients_talk_to_it() {
     assert_eq!(client.get::<JobView>("2").await.expect("fits").summary.len(), 1);
     client.close(Duration::from_secs(1)).await;
     node.run(std::future::ready(())).await.expect("stops");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_stops_if_a_task_that_it_needs_panics() {
+    let dir = tempfile::tempdir().expect("a directory");
+    embedded_node::run(dir.path()).await.expect("runs");
+    let listen = Some("127.0.0.1:0".parse().expect("an address"));
+    let state_dir = StateDir::new(dir.path().join("state"));
+    let options = NodeOptions { listen, ..NodeOptions::new(state_dir) };
+    let node = RunningNode::start(options).await.expect("starts again");
+    assert!(node.system().inject_task_panic("certificate-renewal"));
+    let exit = node.run(std::future::pending()).await;
+    assert!(matches!(exit, Err(DaemonError::TaskFailed { name: "certificate-renewal" })));
 }

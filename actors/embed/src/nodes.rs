@@ -81,7 +81,7 @@ impl NodeTasks {
         // Called here and not in the task, so that it has run when the cluster is returned.
         on_start(&node);
         let keep_running = self.keep_running.subscribe();
-        self.tasks.push(tokio::spawn(run_node(node, options, on_start, keep_running)));
+        self.tasks.push(gantry_tasks::spawn_once(run_node(node, options, on_start, keep_running)));
     }
 
     /// Stops all nodes, and returns the first error of any.

@@ -167,7 +167,7 @@ async fn a_full_pool_rejects_work_and_queued_work_times_out() {
     let run = |deadline| {
         let platform = platform.clone();
         let wait = wait.clone();
-        tokio::spawn(async move {
+        gantry_tasks::spawn_once(async move {
             let work = move || wait.lock().recv_timeout(TIMEOUT).is_ok();
             platform.run_blocking(class, "wait", "/test", deadline, work).await
         })

@@ -47,7 +47,7 @@ impl SimWatchdog {
 
     fn restart_timer(&self, timeout: Duration, n_power_cuts: u64) {
         let watchdog = self.clone();
-        let timer = tokio::spawn(async move {
+        let timer = gantry_tasks::spawn_once(async move {
             tokio::time::sleep(timeout).await;
             let Self { machine, management, state } = watchdog;
             if management.n_power_cuts(&machine) == n_power_cuts {

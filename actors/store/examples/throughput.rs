@@ -94,7 +94,7 @@ async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
             .map(|i| {
                 let store = store.clone();
                 let request = round * 1_000_000 + i;
-                tokio::spawn(async move { submit(&store, term, request).await })
+                gantry_tasks::spawn_once(async move { submit(&store, term, request).await })
             })
             .collect();
         for proposal in proposals {

@@ -49,17 +49,29 @@ pub(crate) fn watch_raft(
     };
     let published = Arc::new(watch::Sender::new(initial));
     let publish = published.clone();
-    context.spawn(async move {
+    context.spawn_essential("role", raft, async move {
+        let publish = StopsOnPanic(publish);
         while metrics.changed().await.is_ok() {
             let role = {
                 let current = metrics.borrow_and_update();
                 to_leadership(current.state, current.current_leader)
             };
-            publish.send_if_modified(|old| std::mem::replace(old, role) != role);
+            publish.0.send_if_modified(|old| std::mem::replace(old, role) != role);
         }
-        publish.send_replace(Leadership::Stopped);
+        publish.0.send_replace(Leadership::Stopped);
     });
     published
+}
+
+/// Keeps a role from staying published after a panic.
+struct StopsOnPanic(Arc<watch::Sender<Leadership>>);
+
+impl Drop for StopsOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+ self.0.send_replace(Leadership::Stopped);
+}
+    }
 }
 
 fn to_leadership(state: ServerState, leader: Option<NodeUuid>) -> Leadership {

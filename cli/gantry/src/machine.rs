@@ -222,7 +222,11 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
 
 fn adopt_orphans() {
     match OrphanReaper::adopt() {
-        Ok(orphans) => drop(tokio::spawn(orphans.reap_forever())),
+        // Without it, dead orphans only stay in the process table.
+        Ok(orphans) => drop(gantry_tasks::spawn_once(gantry_tasks::catch_panic(
+            "orphans",
+            orphans.reap_forever(),
+        ))),
         Err(error) => {
             let error = ErrorChain(&error);
             tracing::warn!(%error, "cannot track which signals kill guests");
@@ -471,6 +475,7 @@ pub(crate) fn machine_error(attempted: &'static str) -> impl FnOnce(DaemonError)
             DaemonError::StateDir(_)
             | DaemonError::Refused { .. }
             | DaemonError::LogStopped { .. }
+            | DaemonError::TaskFailed { .. }
             | DaemonError::Component { .. } => MachineErrorKind::Failed,
         };
         MachineError {

@@ -262,7 +262,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("qga");
         let listener = UnixListener::bind(&path).expect("listens");
-        tokio::spawn(async move {
+        gantry_tasks::spawn_once(async move {
             let mut stream = BufReader::new(listener.accept().await?.0);
             let mut line = Vec::new();
             stream.read_until(b'\n', &mut line).await?;

@@ -145,7 +145,7 @@ impl QmpClient {
         let pending = BTreeMap::new();
         let task =
             ConnectionTask { wire, requests, events, migration_completed, pending, next_id: 1 };
-        tokio::spawn(task.run(ended));
+        gantry_tasks::spawn_once(task.run(ended));
         client.execute(QmpCapabilities, None, timeout).await?;
         Ok((client, event_receiver))
     }

@@ -309,7 +309,10 @@ impl Core {
     fn ensure_watcher(self: &Arc<Self>) {
         let mut watcher = self.watcher.lock();
         if watcher.is_empty() {
-            watcher.spawn(watch(Arc::downgrade(self)));
+            let core = Arc::downgrade(self);
+            watcher.spawn(gantry_tasks::restart_after_panic("guest-poll", move || {
+                watch(core.clone())
+            }));
         }
     }
 }

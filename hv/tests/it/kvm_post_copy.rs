@@ -53,7 +53,7 @@ impl MigrationChannel for BreakingNetwork {
             let is_broken = self.is_broken.clone();
             let mut may_break = self.may_break.clone();
             budget.store(usize::MAX, Ordering::Relaxed);
-            tokio::spawn(async move {
+            gantry_tasks::spawn_once(async move {
                 let (mut from, mut back) = proxy_end.split();
                 let (mut requests, mut to) = target_end.split();
                 let forward = async {

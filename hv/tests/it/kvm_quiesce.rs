@@ -24,7 +24,7 @@ async fn boot_with_agent(fixture: &mut KvmFixture) -> (InstanceUuid, Arc<AtomicB
     let listener = UnixListener::bind(&socket).expect("listens");
     let is_frozen = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_frozen);
-    tokio::spawn(async move {
+    gantry_tasks::spawn_once(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let _client_may_leave = serve(stream, &flag).await;
         }

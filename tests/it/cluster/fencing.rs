@@ -348,3 +348,20 @@ fn a_guest_that_its_user_has_shut_down_is_not_started_elsewhere() {
         assert_eq!(guest_nodes(&cluster).await, [""; 0]);
     });
 }
+
+#[test]
+fn a_dead_node_is_fenced_although_the_masters_tasks_have_panicked() {
+    simulate(async {
+        let mut cluster = with_auto_failover(1).await;
+        let reconcilers = ["fencing", "incidents", "master-ip", "membership", "notifications"];
+        for name in reconcilers {
+            assert!(cluster.system(FIRST).inject_task_panic(name), "{name} does not run");
+        }
+        cluster.lose_power(SECOND, None).await;
+        wait_for_guest_on(&cluster, "node3_example").await;
+        let tasks = cluster.system(FIRST).background_tasks();
+        let restarted = tasks.iter().filter(|task| task.restarts == 1 && !task.is_down);
+        let paths: Vec<String> = restarted.map(|task| task.path.to_string()).collect();
+        assert_eq!(paths, reconcilers.map(|name| format!("/tasks/{name}")));
+    });
+}

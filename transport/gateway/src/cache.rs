@@ -130,7 +130,7 @@ impl<T: Clone + Send + 'static> TtlCache<T> {
             let result = result.unwrap_or_else(|_| Err(ApiError::unavailable("no answer in time")));
             entry.insert((started, result)).1.clone()
         };
-        tokio::spawn(task).await.map_err(ApiError::internal)?
+        gantry_tasks::spawn_once(task).await.map_err(ApiError::internal)?
     }
 }
 

@@ -169,7 +169,9 @@ async fn run_request(gateway: Arc<Gateway>, route: &'static Route, request: Requ
             error = gateway.outage.wait_for_outage(),
                 if route.permission != Permission::Nothing => Err(error),
         },
-        _ => tokio::spawn(handler.instrument(span)).await.map_err(ApiError::internal)?,
+        _ => {
+            gantry_tasks::spawn_once(handler.instrument(span)).await.map_err(ApiError::internal)?
+        }
     };
     Ok(result?.with_header(HeaderName::from_static("gantry-trace"), &trace))
 }

@@ -158,7 +158,7 @@ pub(crate) async fn serve(
         let acceptor = tls.as_ref().map(Tls::acceptor);
         let peer = Arc::new(peer);
         let router = router.clone();
-        tokio::spawn(async move {
+        gantry_tasks::spawn_once(async move {
             let _permit = permit;
             if let Err(error) = serve_connection(stream, acceptor, router, peer).await {
                 tracing::debug!(%address, %error, "a connection has ended");

@@ -328,7 +328,9 @@ pub(crate) async fn run_read_only(client: &Client, op: impl Into<OpRequest>) -> 
     let mut op = op.into();
     op.common.reason.push(reason("gantry:api", ""));
     // The job must be archived even if the client disconnects.
-    tokio::spawn(run_and_archive(client.clone(), op)).await.map_err(ApiError::internal)?
+    gantry_tasks::spawn_once(run_and_archive(client.clone(), op))
+        .await
+        .map_err(ApiError::internal)?
 }
 
 async fn run_and_archive(client: Client, op: OpRequest) -> ApiResult<Value> {

@@ -83,7 +83,7 @@ fn add_actors(sources: &Sources, registry: &mut Registry) {
     let waiting = Family::<KindLabels, Gauge>::default();
     // Gauges rather than counters, because the sums drop when an actor stops.
     let [handled, restarts, stalls] = [(); 3].map(|()| Family::<KindLabels, Gauge>::default());
-    for actor in sources.system.actors() {
+    for actor in sources.system.actors().into_iter().chain(sources.system.background_tasks()) {
         let labels = KindLabels { kind: actor.kind.to_owned() };
         actors.get_or_create(&labels).inc();
         let messages = i64::try_from(actor.mailbox_messages).unwrap_or(i64::MAX);

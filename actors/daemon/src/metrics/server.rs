@@ -52,7 +52,8 @@ impl MetricsServer {
         let listener = std::net::TcpListener::bind(address).map_err(failed)?;
         let address = listener.local_addr().map_err(DaemonError::context("know the address"))?;
         listener.set_nonblocking(true).map_err(DaemonError::context("listen without blocking"))?;
-        let task = sources.system.clone().spawn_task(serve(listener, Arc::new(sources)));
+        let task =
+            sources.system.clone().spawn_essential("metrics", serve(listener, Arc::new(sources)));
         tracing::info!(%address, "serving metrics");
         Ok(Self { address, task })
     }

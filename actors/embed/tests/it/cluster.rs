@@ -101,7 +101,8 @@ async fn the_hook_has_seen_a_node_when_the_start_returns() {
     });
 
     // Spawning also shows that the future can move between threads.
-    let cluster = tokio::spawn(builder.start()).await.expect("no panic").expect("starts");
+    let cluster =
+        gantry_tasks::spawn_once(builder.start()).await.expect("no panic").expect("starts");
     assert_eq!(*started.lock().expect("no panic"), ["node1"]);
     cluster.shutdown().await.expect("stops");
 }

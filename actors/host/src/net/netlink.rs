@@ -124,7 +124,7 @@ impl Netlink {
     /// Opens a socket. Requires a tokio runtime with I/O enabled.
     pub fn open() -> io::Result<Self> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
-        Ok(Self { handle, connection: tokio::spawn(connection) })
+        Ok(Self { handle, connection: gantry_tasks::spawn_once(connection) })
     }
 
     /// All interfaces.

@@ -88,7 +88,8 @@ mod tests {
             }
         };
         let caller = async {
-            let task = tokio::spawn(WorkLock::default().run(ProgressFlag::current(), work));
+            let task =
+                gantry_tasks::spawn_once(WorkLock::default().run(ProgressFlag::current(), work));
             task.await.expect("runs");
         };
         assert_eq!(run_unless_stalled(LIMIT, caller).await, Ok(()));

@@ -41,15 +41,16 @@ pub(crate) fn start_all(
     former: Option<NodeUuid>,
     shutdown: &watch::Sender<bool>,
 ) {
-    start(context, shutdown, master_ip::MasterIpReconciler { context: context.clone(), former });
-    start(context, shutdown, membership::MembershipReconciler::new(context.clone()));
-    start(context, shutdown, fencing::FencingReconciler::new(context.clone(), cluster));
-    start(context, shutdown, controllers::ControllerChecker::new(context.clone()));
-    start(context, shutdown, archive::Archiver(context.clone()));
-    start(context, shutdown, node_health::NodeHealthReconciler(context.clone()));
-    start(context, shutdown, incidents::IncidentReconciler::new(context.clone()));
-    start(context, shutdown, delivery::DeliveryReconciler::new(context.clone()));
-    start(context, shutdown, networks::NetworksReconciler::new(context.clone()));
+    let term = Term { context, shutdown };
+    term.start("master-ip", move |context| master_ip::MasterIpReconciler { context, former });
+    term.start("membership", membership::MembershipReconciler::new);
+    term.start("fencing", move |context| fencing::FencingReconciler::new(context, cluster.clone()));
+    term.start("controllers", controllers::ControllerChecker::new);
+    term.start("archive", archive::Archiver);
+    term.start("node-health", node_health::NodeHealthReconciler);
+    term.start("incidents", incidents::IncidentReconciler::new);
+    term.start("notifications", delivery::DeliveryReconciler::new);
+    term.start("networks", networks::NetworksReconciler::new);
 }
 
 /// Waits until `what` matches the current configuration.
@@ -60,16 +61,36 @@ pub(crate) async fn wait_for(context: &MasterContext, what: Reconciled) -> Resul
     }
 }
 
-fn start(context: &MasterContext, shutdown: &watch::Sender<bool>, mut reconciler: impl Reconciler) {
-    let mut shutdown = shutdown.subscribe();
-    drop(context.system.spawn_task(async move {
-        reconciler.init().await;
-        loop {
-            tokio::select! {
-                biased;
-                _ = shutdown.wait_for(|is_set| *is_set) => return,
-                () = reconciler.run_once() => {}
-            }
+/// The master term that the reconcilers belong to.
+struct Term<'a> {
+    context: &'a MasterContext,
+    shutdown: &'a watch::Sender<bool>,
+}
+
+impl Term<'_> {
+    /// After a panic, a new reconciler continues from the log, as that of the next master would.
+    fn start<R: Reconciler>(
+        &self,
+        name: &'static str,
+        new: impl Fn(MasterContext) -> R + Send + 'static,
+    ) {
+        let context = self.context.clone();
+        let shutdown = self.shutdown.subscribe();
+        self.context.system.supervise(name, move || run(new(context.clone()), shutdown.clone()));
+    }
+}
+
+async fn run(mut reconciler: impl Reconciler, mut shutdown: watch::Receiver<bool>) {
+    // The term may have ended since a panic.
+    if *shutdown.borrow() {
+        return;
+    }
+    reconciler.init().await;
+    loop {
+        tokio::select! {
+            biased;
+            _ = shutdown.wait_for(|is_set| *is_set) => return,
+            () = reconciler.run_once() => {}
         }
-    }));
+    }
 }

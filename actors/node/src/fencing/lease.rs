@@ -30,12 +30,12 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks for a lease and renews it until it is released, unless that is already happening.
 pub(crate) fn start_renewals(system: &System, env: &Arc<NodeEnv>) {
     let Ok(turn) = Arc::clone(&env.fencing.renewing).try_lock_owned() else { return };
-    let holder =
-        LeaseHolder { system: system.clone(), env: Arc::clone(env), armed_for: None, relay: None };
-    drop(system.spawn_task(async move {
-        holder.run().await;
-        drop(turn);
-    }));
+    let (own_system, env) = (system.clone(), Arc::clone(env));
+    system.supervise("lease", move || {
+        let _kept_across_restarts = &turn;
+        let (system, env) = (own_system.clone(), Arc::clone(&env));
+        LeaseHolder { system, env, armed_for: None, relay: None }.run()
+    });
 }
 
 struct LeaseHolder {

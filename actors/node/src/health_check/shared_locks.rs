@@ -27,7 +27,7 @@ pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut H
     match lock_marker(env, Path::new(directory)).await {
         Ok((seen, file)) => {
             findings.lock_test = Some(LockTest { time: env.now(), seen });
-            tokio::spawn(async move {
+            gantry_tasks::spawn_once(async move {
                 tokio::time::sleep(LockTest::HOLD_DURATION).await;
                 // Closing the file blocks on the file server.
                 tokio::task::spawn_blocking(move || drop(file));

@@ -88,7 +88,7 @@ impl Blocking for SlowPool {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, Result<(), BlockingLost>> {
         let pool = self.clone();
         let delay = std::mem::take(&mut self.0.lock().next_delay);
-        let thread = tokio::spawn(async move {
+        let thread = gantry_tasks::spawn_once(async move {
             pool.count_start();
             tokio::time::sleep(WORK_TIME + delay).await;
             work();

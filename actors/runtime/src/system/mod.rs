@@ -1,5 +1,6 @@
 //! The actor system of a node, which spawns, finds, watches and stops actors and routes messages.
 
+mod background;
 mod directory;
 mod events;
 mod inbound;
@@ -98,6 +99,7 @@ struct Inner {
     nodes: broadcast::Sender<PeerEvent>,
     /// Notified whenever an actor ends.
     ended: Notify,
+    background: background::BackgroundTasks,
     closing: AtomicBool,
     next_worker: AtomicUsize,
 }
@@ -127,6 +129,7 @@ impl System {
                 events: broadcast::Sender::new(EVENTS_KEPT),
                 nodes: broadcast::Sender::new(EVENTS_KEPT),
                 ended: Notify::new(),
+                background: background::BackgroundTasks::default(),
                 closing: AtomicBool::new(false),
                 next_worker: AtomicUsize::new(0),
             }),
@@ -187,7 +190,8 @@ impl System {
         self.inner.nodes.subscribe()
     }
 
-    /// Runs a future on the control thread. The returned handle can abort it.
+    /// Runs short work on the control thread. The returned handle can abort it. A loop needs
+    /// [`System::supervise`] or [`System::spawn_essential`], so that its panic is noticed.
     #[track_caller]
     pub fn spawn_task(
         &self,

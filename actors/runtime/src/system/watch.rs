@@ -264,7 +264,7 @@ impl System {
             tracing::debug!(%error, "the runtime actor lives already");
         }
         let system = self.clone();
-        self.spawn_task(async move { system.follow_peers(link, events).await });
+        self.spawn_essential("peers", async move { system.follow_peers(link, events).await });
     }
 
     async fn follow_peers(&self, link: Arc<dyn Link>, mut events: broadcast::Receiver<PeerEvent>) {

@@ -13,6 +13,7 @@ use rand::rngs::StdRng;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::config::RaftThread;
+use crate::raft::types::Raft;
 
 tokio::task_local! {
     static CURRENT: Arc<NodeContext>;
@@ -57,7 +58,7 @@ impl NodeContext {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        let task = tokio::spawn(CURRENT.scope(self.clone(), future));
+        let task = gantry_tasks::spawn_once(CURRENT.scope(self.clone(), future));
         let mut tasks = self.tasks();
         if tasks.len() >= TASKS_BEFORE_SWEEP {
             tasks.retain(|task| !task.is_finished());
@@ -67,6 +68,24 @@ impl NodeContext {
             task.abort();
         }
         task
+    }
+
+    /// Spawns a task without which the store must not go on. Its panic shuts Raft down, which the
+    /// owner of the store sees as a bug.
+    pub(crate) fn spawn_essential(
+        self: &Arc<Self>,
+        name: &'static str,
+        raft: &Raft,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let raft = raft.clone();
+        self.spawn(async move {
+            if gantry_tasks::catch_panic(name, task).await.is_err()
+                && let Err(error) = raft.shutdown().await
+            {
+                tracing::error!(%error, "raft stopped with an error");
+            }
+        });
     }
 
     /// Runs blocking work on tokio's blocking pool, or inline if the store has no threads of its

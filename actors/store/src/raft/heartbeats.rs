@@ -14,7 +14,7 @@ use crate::raft::types::Raft;
 pub(crate) fn disable_while_alone(raft: &Raft, this: NodeUuid, context: &Arc<NodeContext>) {
     let raft = raft.clone();
     let mut metrics = raft.server_metrics();
-    context.spawn(async move {
+    context.spawn_essential("heartbeats", &raft.clone(), async move {
         loop {
             let is_alone = {
                 let current = metrics.borrow_and_update();

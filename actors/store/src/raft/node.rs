@@ -251,9 +251,9 @@ async fn start_on_current_runtime(
         context: context.clone(),
         leadership: leadership.clone(),
     });
-    context.spawn(stop_when_outdated(stopping, stopper.clone()));
+    context.spawn_essential("outdated-check", &raft, stop_when_outdated(stopping, stopper.clone()));
     let (proposal_queue, proposed) = proposals::new_queue();
-    context.spawn(proposals::run(raft.clone(), proposed));
+    context.spawn_essential("proposals", &raft, proposals::run(raft.clone(), proposed));
     let node = Node {
         raft,
         proposals: proposal_queue,
@@ -310,7 +310,7 @@ fn spawn_peer_tasks(config: &StoreConfig, node: &Node, checkpoints: mpsc::Receiv
         context: node.context.clone(),
         stopper: node.stopper.clone(),
     };
-    node.context.spawn(comparison.run(checkpoints));
+    node.context.spawn_essential("divergence-check", &node.raft, comparison.run(checkpoints));
     let fetcher = Fetcher {
         node_id: config.node,
         history: node.history.clone(),
@@ -318,7 +318,7 @@ fn spawn_peer_tasks(config: &StoreConfig, node: &Node, checkpoints: mpsc::Receiv
         transport: config.transport.clone(),
         context: node.context.clone(),
     };
-    node.context.spawn(fetcher.run());
+    node.context.spawn_essential("history", &node.raft, fetcher.run());
 }
 
 /// Refuses to open a store whose state has diverged.

@@ -207,7 +207,7 @@ mod tests {
             .map(|i| {
                 let mut receiver = receiver.clone();
                 let order = order.clone();
-                tokio::spawn(async move {
+                gantry_tasks::spawn_once(async move {
                     receiver.changed().await.expect("the sender lives");
                     order.lock().push(i);
                 })

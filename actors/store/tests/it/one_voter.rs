@@ -154,7 +154,7 @@ async fn a_thousand_proposals_at_once_are_all_committed_and_applied_once() {
     let proposals: Vec<_> = (0..1000)
         .map(|request| {
             let store = store.clone();
-            tokio::spawn(async move { submit_one(&store, term, request).await })
+            gantry_tasks::spawn_once(async move { submit_one(&store, term, request).await })
         })
         .collect();
     let mut ids = Vec::new();

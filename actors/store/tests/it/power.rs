@@ -150,7 +150,9 @@ async fn disk_failure_fails_all_proposals_in_flight() {
     let proposals: Vec<_> = (0..200)
         .map(|request| {
             let store = store.clone();
-            tokio::spawn(async move { store.propose(submit_command(term, request), TIMEOUT).await })
+            gantry_tasks::spawn_once(async move {
+                store.propose(submit_command(term, request), TIMEOUT).await
+            })
         })
         .collect();
     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -171,7 +173,7 @@ async fn proposals_that_come_while_the_disk_flushes_share_the_next_flush() {
     let proposals: Vec<_> = (0..1000)
         .map(|request| {
             let store = store.clone();
-            tokio::spawn(async move { submit_one(&store, term, request).await })
+            gantry_tasks::spawn_once(async move { submit_one(&store, term, request).await })
         })
         .collect();
     for proposal in proposals {

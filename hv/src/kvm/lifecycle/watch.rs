@@ -169,10 +169,11 @@ impl KvmHypervisor {
             began,
             shut_down: false,
         };
-        let mut tasks = vec![tokio::spawn(watcher.run(monitor_events)).abort_handle()];
+        let mut tasks =
+            vec![gantry_tasks::spawn_once(watcher.supervise(monitor_events)).abort_handle()];
         if let Some(hub) = &shared.console {
             let pump = pump_console(Arc::clone(hub), shared.dir.serial_socket().clone(), serial);
-            tasks.push(tokio::spawn(pump).abort_handle());
+            tasks.push(gantry_tasks::spawn_once(pump).abort_handle());
         }
         AttachedGuest { shared, tasks }
     }
@@ -322,7 +323,18 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn run(mut self, mut monitor_events: Option<mpsc::Receiver<QmpEvent>>) {
+    /// After a panic, the watcher connects to the monitor again, as after a lost connection.
+    async fn supervise(mut self, mut monitor_events: Option<mpsc::Receiver<QmpEvent>>) {
+        while gantry_tasks::catch_panic("guest-events", self.run(monitor_events.take()))
+            .await
+            .is_err()
+        {
+            self.set_monitor(None);
+            tokio::time::sleep(gantry_tasks::RESTART_DELAY).await;
+        }
+    }
+
+    async fn run(&mut self, mut monitor_events: Option<mpsc::Receiver<QmpEvent>>) {
         let instance = self.shared.record().spec.name.clone();
         loop {
             if let Some(mut events) = monitor_events.take() {
@@ -392,7 +404,9 @@ impl Watcher {
         // A frozen guest would reject the command, and its agent must stay free for the thaw.
         let was_stopped = (self.began || record.incoming) && !record.disk_ops.is_frozen;
         if was_stopped && kvm_params(&record.spec).is_ok_and(|params| params.use_guest_agent) {
-            tokio::spawn(crate::kvm::agent::correct_clock(self.shared.dir.guest_agent_socket()));
+            gantry_tasks::spawn_once(crate::kvm::agent::correct_clock(
+                self.shared.dir.guest_agent_socket(),
+            ));
         }
     }
 
@@ -402,7 +416,7 @@ impl Watcher {
         if self.shared.has_ticket.swap(false, Ordering::Relaxed)
             && let Some(monitor) = monitor
         {
-            tokio::spawn(super::display::expire_ticket(monitor, protocol));
+            gantry_tasks::spawn_once(super::display::expire_ticket(monitor, protocol));
         }
     }
 
@@ -446,7 +460,7 @@ impl Watcher {
         let instance = self.shared.dir.instance();
         let epoch = self.shared.record().spec.epoch;
         let events = self.shared.events.clone();
-        tokio::spawn(async move {
+        gantry_tasks::spawn_once(async move {
             tokio::time::sleep(SWITCHOVER_REPORT_DELAY).await;
             let change = GuestChange::Stopped;
             let _no_receiver = events.send(HvEvent { instance, epoch, change });
@@ -460,7 +474,7 @@ impl Watcher {
         let _no_receiver = self.shared.events.send(HvEvent { instance, epoch, change });
     }
 
-    async fn handle_exit(self) {
+    async fn handle_exit(&mut self) {
         let taps = NicSetup { runner: &*self.runner, script: None };
         if let Err(error) = taps.remove_taps(&self.shared.record().spec.nics).await {
             // The next start of the guest removes the taps.

@@ -365,7 +365,7 @@ pub(crate) async fn start(
             };
             let gateway = gateway.clone();
             let socket = socket.clone();
-            tokio::spawn(async move {
+            gantry_tasks::spawn_once(async move {
                 let _ignored =
                     socket.send_to(&build_reply(&gateway, &key, &request).await, from).await;
                 drop(permit);

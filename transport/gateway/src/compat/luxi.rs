@@ -343,7 +343,7 @@ pub(crate) fn start(
                 continue;
             };
             let gateway = gateway.clone();
-            tokio::spawn(async move {
+            gantry_tasks::spawn_once(async move {
                 if let Err(error) = serve(&gateway, stream).await {
                     tracing::debug!(%error, "a LUXI connection has ended");
                 }

@@ -370,20 +370,25 @@ impl EventHub {
     /// do not need to catch up.
     async fn start(gateway: &Arc<Gateway>) -> ApiResult<()> {
         let start = || async {
-            let mut known = gateway.events.poll(&gateway.client, None).await?;
+            let mut first = Some(gateway.events.poll(&gateway.client, None).await?);
             let gateway = Arc::clone(gateway);
-            tokio::spawn(async move {
-                loop {
-                    sleep(POLL_INTERVAL).await;
-                    match gateway.events.poll(&gateway.client, Some(known)).await {
-                        Ok(stamp) => known = stamp,
-                        Err(error) => tracing::debug!(reason = error.text, "events are delayed"),
-                    }
-                }
+            gantry_tasks::supervise("events", move || {
+                keep_polling(Arc::clone(&gateway), first.take())
             });
             Ok(())
         };
         gateway.events.started.get_or_try_init(start).await.copied()
+    }
+}
+
+/// `known` is `None` after a panic. The first poll then reads everything again.
+async fn keep_polling(gateway: Arc<Gateway>, mut known: Option<ChangeStamp>) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        match gateway.events.poll(&gateway.client, known).await {
+            Ok(stamp) => known = Some(stamp),
+            Err(error) => tracing::debug!(reason = error.text, "events are delayed"),
+        }
     }
 }
 

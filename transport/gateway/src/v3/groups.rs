@@ -73,6 +73,6 @@ pub(crate) async fn balance(call: Call) -> ApiResult<Json<api::Balance>> {
     let permit = call.gateway.caches.computing.clone().acquire_owned().await;
     let search = (call.gateway.options.balancer)(call.client.clone(), group.name.into());
     // The search cannot be canceled, so it keeps its permit even if the client disconnects.
-    let search = tokio::spawn(async move { (search.await, permit) });
+    let search = gantry_tasks::spawn_once(async move { (search.await, permit) });
     Ok(Json::new(&call, &search.await.map_err(ApiError::internal)?.0?))
 }

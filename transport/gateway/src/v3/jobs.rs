@@ -197,7 +197,7 @@ impl FollowedJobs {
         }
         let sender = followed.entry(job.id).or_insert_with(|| {
             let sender = watch::Sender::new(event(&job));
-            tokio::spawn(poll_while_followed(Arc::clone(gateway), job, sender.clone()));
+            gantry_tasks::spawn_once(poll_while_followed(Arc::clone(gateway), job, sender.clone()));
             sender
         });
         Ok(sender.subscribe())

@@ -166,7 +166,7 @@ pub(crate) async fn forecast(call: Call) -> ApiResult<Json<api::Forecast>> {
     let failing_nodes = views::texts(&scenario.failing);
     let simulation = (call.gateway.options.forecaster)(scenario);
     // It cannot be canceled, so it keeps its permit even if the client disconnects.
-    let simulation = tokio::spawn(async move { (simulation.await, permit) });
+    let simulation = gantry_tasks::spawn_once(async move { (simulation.await, permit) });
     let forecast = simulation.await.map_err(ApiError::internal)?.0?;
     let stopped = forecast.stopped.into_iter().map(|instance| {
         let (obstacle, advice) =

@@ -93,7 +93,8 @@ pub(super) async fn latest_loads(gateway: &Arc<Gateway>) -> Loads {
         }
         *requested = Some(Instant::now());
     }
-    let _continues = timeout(LOADS_WAIT, tokio::spawn(update_loads(Arc::clone(gateway)))).await;
+    let _continues =
+        timeout(LOADS_WAIT, gantry_tasks::spawn_once(update_loads(Arc::clone(gateway)))).await;
     Arc::clone(&gateway.caches.loads.0.lock().0)
 }
 

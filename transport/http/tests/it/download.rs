@@ -322,7 +322,7 @@ async fn start_stalled() -> (JoinHandle<Result<(), DownloadError>>, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let url = format!("http://{}/file", listener.local_addr().expect("bound"));
     let (sender, mut done) = watch::channel(0);
-    let task = tokio::spawn(async move {
+    let task = gantry_tasks::spawn_once(async move {
         let client = client(&Trust::AnyCertificate);
         let limits = DownloadLimits { retries_max: 0, ..LIMITS };
         let report = |progress: DownloadProgress| {

@@ -55,7 +55,7 @@ impl Server {
         let origin = format!("{scheme}://{}", listener.local_addr().expect("bound"));
         let (sender, requests) = mpsc::unbounded_channel();
         let script = script.to_vec();
-        tokio::spawn(async move {
+        gantry_tasks::spawn_once(async move {
             for response in script {
                 let (stream, _) = listener.accept().await.expect("a connection");
                 let Some(tls) = &tls else {

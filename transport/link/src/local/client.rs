@@ -107,7 +107,7 @@ impl LocalClient {
         let daemon_pid = pid.and_then(|pid| u32::try_from(pid).ok());
         let shared = Arc::new(Shared::default());
         shared.lock().writer = Some(FrameWriter::new());
-        let task = tokio::spawn(run(shared.clone(), stream, rest));
+        let task = gantry_tasks::spawn_once(run(shared.clone(), stream, rest));
         Ok(Self { path: path.to_owned(), daemon_pid, shared, task })
     }
 

@@ -106,7 +106,10 @@ impl LocalListener {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let shared = Shared { cluster, node, boot, inbound, gate, stop: stop.clone() };
-        let accepting = accept_loop(listener, Arc::new(shared), tasks.clone());
+        let (listener, shared, tracker) = (Arc::new(listener), Arc::new(shared), tasks.clone());
+        let accepting = gantry_tasks::restart_after_panic("local-accept", move || {
+            accept_loop(Arc::clone(&listener), Arc::clone(&shared), tracker.clone())
+        });
         drop(tasks.spawn_on(accepting, &runtime));
         Ok(Self { path, stop, tasks })
     }
@@ -152,7 +155,7 @@ fn bind(path: &Path, mode: u32) -> Result<UnixListener, LocalStartError> {
     Ok(listener)
 }
 
-async fn accept_loop(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTracker) {
+async fn accept_loop(listener: Arc<UnixListener>, shared: Arc<Shared>, tasks: TaskTracker) {
     let limiter = ConnectionLimiter::new();
     loop {
         let accepted = tokio::select! {

@@ -351,9 +351,11 @@ fn make_hub(
         limits: config.limits,
     }));
     if listens {
-        hub.tasks.spawn(accept_loop(hub.clone(), endpoint));
+        let own_hub = hub.clone();
+        hub.tasks.supervise("accept", move || accept_loop(own_hub.clone(), endpoint.clone()));
     }
-    hub.tasks.spawn(sweep(hub.clone()));
+    let own_hub = hub.clone();
+    hub.tasks.supervise("sweep", move || sweep(own_hub.clone()));
     Ok(hub)
 }
 

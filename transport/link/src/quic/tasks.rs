@@ -43,6 +43,14 @@ impl Tasks {
         }
     }
 
+    /// Like [`Tasks::spawn`], for a loop that starts again after a panic.
+    pub(super) fn supervise<F>(&self, name: &'static str, start: impl FnMut() -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.spawn(gantry_tasks::restart_after_panic(name, start));
+    }
+
     /// Aborts all tasks; dropping the last one closes the socket. No task is polled again, so
     /// nothing more is sent to any peer.
     pub(super) async fn shutdown(&self) {

@@ -93,7 +93,7 @@ impl SimNetwork {
         let changed = Arc::new(Notify::new());
         let state = Mutex::new(NetworkState::new(seed, config, Instant::now()));
         let shared = Arc::new(Shared { state, changed: changed.clone() });
-        drop(tokio::spawn(drive(Arc::downgrade(&shared), changed)));
+        drop(gantry_tasks::spawn_once(drive(Arc::downgrade(&shared), changed)));
         Self(shared)
     }
 
@@ -285,7 +285,7 @@ fn call_into_process(network: &SimNetwork, call: ProcessCall) {
             let (ask, answered) = SimAsk::new(network, route);
             let ask = Arc::new(ask);
             inbound.ask(&from, envelope, Responder::new(ask.clone()));
-            drop(tokio::spawn(async move {
+            drop(gantry_tasks::spawn_once(async move {
                 let enforce_deadline = async {
                     sleep_until(deadline).await;
                     expire(ask.as_ref());

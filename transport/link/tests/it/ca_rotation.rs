@@ -115,7 +115,7 @@ async fn renewal_only_node_gets_replies_but_no_other_messages() {
     let stale_node = rotation.start_stale_node_with(1, &master, inbound.clone());
     // This ask is queued until there is a connection.
     master.add_peer(QuicFixture::node_id(1), vec![stale_node.local_addr()]);
-    let queued = tokio::spawn(
+    let queued = gantry_tasks::spawn_once(
         master.ask(QuicFixture::node_id(1), envelope("/echo", "early", ASK_DEADLINE_MS)),
     );
     let echo = || stale_node.ask(QuicFixture::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));

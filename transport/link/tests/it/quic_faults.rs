@@ -88,7 +88,7 @@ async fn an_admin_cannot_pose_as_a_server() {
     let ours = fixture.start_node(0, Recorder::new());
     let endpoint = raw::server_endpoint(&fixture.issue(Role::Admin, QuicFixture::node_id(1)));
     let addr = endpoint.local_addr().expect("bound");
-    drop(tokio::spawn(async move {
+    drop(gantry_tasks::spawn_once(async move {
         while let Some(incoming) = endpoint.accept().await {
             drop(incoming.await);
         }

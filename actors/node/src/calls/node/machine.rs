@@ -61,7 +61,7 @@ impl CallHandler for NodePowerCycle {
                 Fault::from_error(FaultCode::EnvironmentError, "open the kernel's SysRq", &error)
             })?;
             tracing::warn!("resetting this machine in {} s", RESET_DELAY.as_secs());
-            drop(tokio::spawn(async move {
+            drop(gantry_tasks::spawn_once(async move {
                 tokio::time::sleep(RESET_DELAY).await;
                 if let Err(error) = sysrq.write_all(b"b") {
                     tracing::error!(%error, "could not reset this machine");
