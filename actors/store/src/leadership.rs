@@ -69,8 +69,8 @@ struct StopsOnPanic(Arc<watch::Sender<Leadership>>);
 impl Drop for StopsOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
- self.0.send_replace(Leadership::Stopped);
-}
+            self.0.send_replace(Leadership::Stopped);
+        }
     }
 }
 

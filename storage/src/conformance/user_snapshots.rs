@@ -4,6 +4,7 @@ use gantry_host::Device;
 use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::SnapshotUuid;
+use gantry_model::rpc::calls::TargetContent;
 
 use super::{
     LARGER_SIZE, SIZE, StorageFixture, create_disk, create_disk_of_size, exists, fill, new_disk,
@@ -117,7 +118,7 @@ async fn fill_clone(storage: &dyn Storage, from: &Volume, id: SnapshotUuid, clon
     let Device::Path(target) = storage.attach(clone).await.expect("attaches") else {
         panic!("a disk with snapshots has data")
     };
-    copy_range(&source, &target, 0..clone.size.bytes(), true).expect("copied");
+    copy_range(&source, &target, 0..clone.size.bytes(), TargetContent::Zeros).expect("copied");
     snapshots.close_snapshot(from, id).await.expect("closes");
 }
 

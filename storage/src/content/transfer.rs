@@ -18,6 +18,7 @@ use bytes::{Bytes, BytesMut};
 use crc32fast::Hasher;
 use gantry_host::fs::sparse;
 use gantry_host::{BulkWriter, stall};
+use gantry_model::rpc::calls::TargetContent;
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
@@ -104,7 +105,7 @@ static ZEROS: [u8; 4096] = [0; 4096];
 pub struct RangeWriter {
     target: DirectFile,
     remaining: Range<u64>,
-    is_blank: bool,
+    content: TargetContent,
     /// The header bytes of the current frame that have arrived so far. `piece` holds its payload.
     header_bytes: Vec<u8>,
     buffer: AlignedBuffer,
@@ -115,12 +116,12 @@ pub struct RangeWriter {
 }
 
 impl RangeWriter {
-    /// Opens a byte range of the target. `is_blank` means that the range already reads as zeros.
-    pub fn open(device: &Path, range: Range<u64>, is_blank: bool) -> io::Result<Self> {
+    /// Opens a byte range of the target, which holds `content`.
+    pub fn open(device: &Path, range: Range<u64>, content: TargetContent) -> io::Result<Self> {
         Ok(Self {
             target: DirectFile::open(device, File::options().read(true).write(true))?,
             remaining: range,
-            is_blank,
+            content,
             header_bytes: Vec::new(),
             buffer: AlignedBuffer::new(CHUNK_BYTES),
             n_filled: 0,
@@ -183,9 +184,7 @@ impl RangeWriter {
 
     fn store(&mut self, offset_or_checksum: u64, length: u64) -> io::Result<()> {
         let start = if length == 0 { self.remaining.end } else { offset_or_checksum };
-        if !self.is_blank {
-            BulkWriter::new(&self.target.buffered).zero(self.remaining.start..start)?;
-        }
+        self.clear(self.remaining.start..start)?;
         self.remaining.start = start + length;
         if length == 0 {
             self.checksum = Some(offset_or_checksum);
@@ -193,9 +192,31 @@ impl RangeWriter {
         }
         self.written.push(start..start + length);
         let chunk = self.buffer.slice_mut(length);
+        if self.content == TargetContent::EarlierVersion {
+            let writer = BulkWriter::new(&self.target.buffered);
+            return writer.update(start..start + length, &*chunk).map(drop);
+        }
         self.target.with_descriptor(&(start..start + length), |file| {
             BulkWriter::new(file).write(start, chunk)
         })
+    }
+
+    /// Makes a range read as zeros.
+    fn clear(&self, mut range: Range<u64>) -> io::Result<()> {
+        let file = &self.target.buffered;
+        match self.content {
+            TargetContent::Zeros => Ok(()),
+            TargetContent::Unknown => BulkWriter::new(file).zero(range),
+            TargetContent::EarlierVersion => {
+                while !range.is_empty() {
+                    let Some(data) = sparse::find_next_data(file, range.start)? else { break };
+                    let data = data.start.min(range.end)..data.end.min(range.end);
+                    range.start = data.end;
+                    BulkWriter::new(file).update(data, io::repeat(0))?;
+                }
+                Ok(())
+            }
+        }
     }
 
     /// Flushes and verifies the range. Returns the number of data bytes received, uncompressed.
@@ -220,16 +241,15 @@ impl RangeWriter {
 }
 
 /// Copies a byte range between two files or devices of this node, skipping zeros, and verifies the
-/// copy. What lies beyond the end of `source` counts as zeros. `is_blank` means that the range of
-/// `target` already reads as zeros.
+/// copy. What lies beyond the end of `source` counts as zeros. `target` holds `content`.
 pub fn copy_range(
     source: &Path,
     target: &Path,
     range: Range<u64>,
-    is_blank: bool,
+    content: TargetContent,
 ) -> io::Result<()> {
     let mut reader = RangeReader::open(source, range.clone(), 0)?;
-    let mut writer = RangeWriter::open(target, range, is_blank)?;
+    let mut writer = RangeWriter::open(target, range, content)?;
     while let Some(frame) = reader.next_frame()? {
         writer.write(&frame)?;
     }
@@ -256,7 +276,7 @@ mod tests {
     }
 
     fn copy(dir: &Path, stream: &[u8], range: Range<u64>) -> io::Result<u64> {
-        let mut writer = RangeWriter::open(&dir.join("target"), range, false)?;
+        let mut writer = RangeWriter::open(&dir.join("target"), range, TargetContent::Unknown)?;
         stream.chunks(1201).try_for_each(|bytes| writer.write(bytes))?;
         writer.finish()
     }
@@ -273,6 +293,22 @@ mod tests {
             let read = |name| std::fs::read(dir.path().join(name)).expect("reads");
             assert!(read("source") == read("target"));
         }
+    }
+
+    #[test]
+    fn a_copy_over_an_earlier_version_is_identical_and_leaves_its_holes() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        stream_and_target(dir.path(), 0);
+        let [source, target] = ["source", "target"].map(|name| dir.path().join(name));
+        let earlier = File::create(&target).expect("created");
+        earlier.set_len(SIZE).expect("resized");
+        for offset in [100, 3 * CHUNK_BYTES] {
+            earlier.write_all_at(b"removed since", offset).expect("written");
+        }
+        copy_range(&source, &target, 0..SIZE, TargetContent::EarlierVersion).expect("copied");
+        let next = sparse::find_next_data(&earlier, CHUNK_BYTES).expect("seeks").expect("data");
+        assert_eq!(next.start, 3 * CHUNK_BYTES);
+        assert!(std::fs::read(source).expect("reads") == std::fs::read(target).expect("reads"));
     }
 
     #[test]

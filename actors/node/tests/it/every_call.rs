@@ -23,7 +23,8 @@ pub(crate) fn source_disk(fixture: &Fixture) -> Volume {
 
 fn clone_disk(fixture: &Fixture) -> DiskClone {
     let from = source_disk(fixture);
-    let action = CloneAction::Copy { offset: MiB(0), size: from.size, is_blank: true };
+    let action =
+        CloneAction::Copy { offset: MiB(0), size: from.size, target: TargetContent::Zeros };
     DiskClone { disk: disk(fixture), from, version: DiskVersion::Current, action }
 }
 
@@ -38,8 +39,9 @@ fn fetch(fixture: &Fixture) -> DiskFetch {
         disk,
         offset,
         size,
-        is_blank: true,
+        target: TargetContent::Zeros,
         from,
+        version: DiskVersion::Current,
         source: NODE,
         source_address,
         compression: 0,

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::create::create_disk_step;
 use super::migrate::{Migration, can_run_query, with_disks};
 use crate::steps::activation::activation_steps;
-use crate::steps::disk_sizes::reads_as_zeros;
+use crate::steps::disk_sizes::initial_content;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
 use crate::steps::live_copy::LiveCopy;
@@ -280,7 +280,7 @@ fn copy_steps(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<S
         version: DiskVersion::Current,
         target,
         to: plan.new.volume(to, target),
-        is_blank: reads_as_zeros(to, done),
+        content: initial_content(to, done),
         compression: plan.compression,
     };
     steps.extend(transfer.steps(done));

@@ -7,6 +7,7 @@ use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::StepRecord;
+use gantry_model::rpc::calls::TargetContent;
 use gantry_model::rpc::calls::{Allocation, DiskCreate, DiskGrow};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
@@ -57,6 +58,11 @@ pub(crate) fn reads_as_zeros(disk: &Disk, done: &[StepRecord]) -> bool {
     let answers = allocations(disk, done);
     !answers.is_empty()
         && answers.iter().all(|answer| answer.is_some_and(|allocation| allocation.reads_as_zeros))
+}
+
+/// What a disk holds after the job has created it.
+pub(crate) fn initial_content(disk: &Disk, done: &[StepRecord]) -> TargetContent {
+    if reads_as_zeros(disk, done) { TargetContent::Zeros } else { TargetContent::Unknown }
 }
 
 /// The disk with the size that its storage has given it.

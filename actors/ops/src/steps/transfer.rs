@@ -3,7 +3,7 @@
 use gantry_model::config::{Node, Volume};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::rpc::calls::{DiskFetch, DiskOffer, DiskVersion};
+use gantry_model::rpc::calls::{DiskFetch, DiskOffer, DiskVersion, TargetContent};
 use gantry_model::units::{MiB, Millis};
 
 use crate::steps::wipe::split_into_chunks;
@@ -40,8 +40,8 @@ pub(crate) struct Transfer<'a> {
     pub(crate) version: DiskVersion,
     pub(crate) target: NodeUuid,
     pub(crate) to: Volume,
-    /// Whether `to` already reads as zeros.
-    pub(crate) is_blank: bool,
+    /// What `to` holds.
+    pub(crate) content: TargetContent,
     /// The deflate level, or 0 for no compression.
     pub(crate) compression: u8,
 }
@@ -55,23 +55,35 @@ impl Transfer<'_> {
     /// Returns the steps that offer and copy the disk. A failed chunk is retried, and earlier
     /// chunks are kept. The caller withdraws the offer afterwards.
     pub(crate) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
+        self.steps_in_chunks(split_into_chunks(MiB(0), self.to.size), done)
+    }
+
+    /// Like [`Self::steps`], with the offset and size of each chunk.
+    pub(crate) fn steps_in_chunks(
+        &self,
+        chunks: impl Iterator<Item = (MiB, MiB)>,
+        done: &[StepRecord],
+    ) -> Vec<Step> {
         let index = self.to.index;
         let offer_step = || Step::new(format!("offer disk {index}"), self.offer(Some(self.target)));
         let message = format!("* copying disk {index}");
         let mut steps = vec![offer_step().undone_by(self.offer(None)).with_message(message)];
         let is_for_disk = |record: &&StepRecord| {
-            record.call::<DiskFetch>().is_some_and(|call| call.from == self.from.uuid)
+            record
+                .call::<DiskFetch>()
+                .is_some_and(|call| call.from == self.from.uuid && call.version == self.version)
         };
         let mut failures = done.iter().filter(is_for_disk).map(StepRecord::has_failed);
         let mut n_retries = 0;
-        for (offset, size) in split_into_chunks(MiB(0), self.to.size) {
+        for (offset, size) in chunks {
             loop {
                 let fetch = DiskFetch {
                     disk: self.to.clone(),
                     offset,
                     size,
-                    is_blank: self.is_blank,
+                    target: self.content,
                     from: self.from.uuid,
+                    version: self.version,
                     source: self.source.uuid,
                     source_address: self.source.address.clone(),
                     compression: self.compression,

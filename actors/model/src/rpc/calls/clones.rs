@@ -20,6 +20,20 @@ pub enum DiskVersion {
     Captured,
 }
 
+/// What a disk holds before it is overwritten with a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum TargetContent {
+    /// It reads as zeros, so holes need not be written.
+    Zeros,
+    /// It may hold anything.
+    Unknown,
+    /// It holds another version of the same disk. Only the blocks that differ are written, so the
+    /// others stay shared with its snapshots.
+    EarlierVersion,
+}
+
 /// Gives a newly created disk the content of another disk, which does not change. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -43,10 +57,5 @@ pub enum CloneAction {
     },
     /// Copies a range, flushes it, and reads it back. Both disks stay attached; a
     /// [`DiskOffer`](super::DiskOffer) to no node closes a snapshot.
-    Copy {
-        offset: MiB,
-        size: MiB,
-        /// Whether the range already reads as zeros, so that holes need not be written.
-        is_blank: bool,
-    },
+    Copy { offset: MiB, size: MiB, target: TargetContent },
 }

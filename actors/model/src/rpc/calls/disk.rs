@@ -185,10 +185,11 @@ pub struct DiskFetch {
     pub disk: Volume,
     pub offset: MiB,
     pub size: MiB,
-    /// Whether the range already reads as zeros, so that holes need not be written.
-    pub is_blank: bool,
+    pub target: super::TargetContent,
     /// The disk that the source node offers.
     pub from: DiskUuid,
+    /// The version of `from` that it offers.
+    pub version: super::DiskVersion,
     pub source: NodeUuid,
     /// The address of the source node, as `host:port`.
     pub source_address: String,

@@ -26,7 +26,7 @@ use std::time::Duration;
 pub use backups::{
     BackupAction, BackupSource, InstanceAwaitBoot, LiveRestore, LiveStage, NewBackup, NodeBackup,
 };
-pub use clones::{CloneAction, DiskClone, DiskVersion};
+pub use clones::{CloneAction, DiskClone, DiskVersion, TargetContent};
 pub use copies::{CopyDestination, CopyStage, InstanceCopyDisks, InstanceSnapshot, SnapshotAction};
 pub use disk::{
     Allocation, DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFence,

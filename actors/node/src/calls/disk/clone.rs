@@ -9,6 +9,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, CloneAction, DiskClone, DiskCreate, DiskVersion, Recovery,
+    TargetContent,
 };
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
@@ -100,7 +101,7 @@ async fn copy(
     call: &DiskClone,
     offset: MiB,
     size: MiB,
-    is_blank: bool,
+    content: TargetContent,
     attempted: &str,
 ) -> Result<CallOutcome, Fault> {
     let disk = &call.disk;
@@ -117,7 +118,7 @@ async fn copy(
     let activity = Activity::Copy { disk: disk.index };
     let start = Progress::new(activity, offset.bytes(), disk.size.bytes());
     let range = offset.bytes()..end.bytes();
-    let work = run_disk_io(env, move || copy_range(&source, &target, range, is_blank));
+    let work = run_disk_io(env, move || copy_range(&source, &target, range, content));
     track_disk_writes(env, disk, start, work).await.map_err(|error| {
         Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string()).context(attempted)
     })?;
@@ -137,8 +138,8 @@ impl CallHandler for DiskClone {
                 CloneAction::Share { owner } => {
                     share(env, self, owner, &attempted).await.map(Self::outcome)
                 }
-                CloneAction::Copy { offset, size, is_blank } => {
-                    copy(env, self, *offset, *size, *is_blank, &attempted).await
+                CloneAction::Copy { offset, size, target } => {
+                    copy(env, self, *offset, *size, *target, &attempted).await
                 }
             }
         }

@@ -16,7 +16,9 @@ use gantry_link::BulkStream;
 use gantry_model::config::Volume;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::DiskUuid;
-use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DiskFetch, DiskOffer, Recovery};
+use gantry_model::rpc::calls::{
+    CallOutcome, CallWithAnswer, DiskFetch, DiskOffer, DiskVersion, Recovery,
+};
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_runtime::BulkKind;
 use gantry_storage::{RangeReader, RangeWriter, Storage, StorageError};
@@ -139,8 +141,8 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
     let part = DiskPart { disk: call.from, bytes: bytes.clone(), compression: call.compression };
     let mut stream =
         connect::<DiskPart>(env.link.get(), call.source, &call.source_address, &part).await?;
-    let is_blank = call.is_blank;
-    let mut writer = run_disk_io(env, move || RangeWriter::open(&device, bytes, is_blank)).await?;
+    let content = call.target;
+    let mut writer = run_disk_io(env, move || RangeWriter::open(&device, bytes, content)).await?;
     let mut has_ended = false;
     while !has_ended {
         let mut batch = Vec::new();
@@ -159,7 +161,13 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
 impl CallHandler for DiskFetch {
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("copy {} from offset {}", disk_label(&self.disk), self.offset);
+            let label = disk_label(&self.disk);
+            let attempted = match self.version {
+                DiskVersion::Snapshot(_) => format!("copy a snapshot to {label}"),
+                DiskVersion::Current | DiskVersion::Captured => {
+                    format!("copy {label} from offset {}", self.offset)
+                }
+            };
             ensure_not_in_use(env, &self.disk, &attempted).await?;
             let storage = storage_of(env, &self.disk, &attempted)?;
             let device = attach_as_device(&*storage, &self.disk)

@@ -19,7 +19,7 @@ use crate::backup::export::{find_capture_obstacle, snapshot_pairs};
 use crate::instance::create;
 use crate::instance::snapshots::SnapshotPlan;
 use crate::steps::activation::activation_steps;
-use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
+use crate::steps::disk_sizes::{allocated_disk, initial_content, reads_as_zeros};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::steps::transfer::Transfer;
@@ -248,7 +248,7 @@ impl Filling {
                         version: self.version(),
                         target: node,
                         to: clone.volume(disk, node),
-                        is_blank: reads_as_zeros(disk, done),
+                        content: initial_content(disk, done),
                         compression: 0,
                     };
                     steps.extend(transfer.steps(done));
@@ -289,10 +289,10 @@ impl Filling {
                 return steps;
             }
         }
-        let is_blank = reads_as_zeros(disk, done);
+        let target = initial_content(disk, done);
         for (offset, size) in split_into_chunks(MiB(0), disk.size) {
             let name = format!("copy disk {index} from offset {offset}");
-            let mut step = Step::new(name, call(CloneAction::Copy { offset, size, is_blank }));
+            let mut step = Step::new(name, call(CloneAction::Copy { offset, size, target }));
             if offset == MiB(0) {
                 let message = format!("* copying disk {index}");
                 step = step.undone_by(self.close_action(from)).with_message(message);
