@@ -141,6 +141,52 @@ fn a_snapshot_of_a_running_guest_is_consistent() {
     cluster.assert_nothing_left();
 }
 
+/// Takes two snapshots of the running guest and runs `lines`. Checks that the snapshots then
+/// restore the same bytes as clones from before have.
+fn assert_snapshots_survive(lines: &[&str]) {
+    let cluster = with_writer();
+    let read_disks = |instance: &str| -> Vec<Vec<u8>> {
+        let ids =
+            run(&cluster, &format!("instance list --no-headers -o disk.logical_ids {instance}"));
+        let paths = ids.success().split(['\'', ',']).filter(|part| part.starts_with('/'));
+        paths.map(|path| std::fs::read(path).expect("the disk")).collect()
+    };
+    let snapshots = ["first", "second"].map(|name| {
+        run(&cluster, &format!("instance snapshot web1.t {name}")).success();
+        run(&cluster, &format!("instance clone --snapshot {name} web1.t copy.t")).success();
+        let content = read_disks("copy.t");
+        run(&cluster, "instance remove -f copy.t").success();
+        assert_writes(&cluster);
+        (name, content)
+    });
+    assert!(snapshots[0].1 != snapshots[1].1);
+    for line in lines {
+        run(&cluster, line).success();
+    }
+    assert_writes(&cluster);
+    run(&cluster, "instance shutdown --timeout 0 web1.t").success();
+    for (name, content) in snapshots {
+        run(&cluster, &format!("instance revert-snapshot -f web1.t {name}")).success();
+        assert!(read_disks("web1.t") == content, "{name}");
+    }
+    run(&cluster, "instance remove -f web1.t").success();
+    cluster.assert_nothing_left();
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn snapshots_move_and_convert_with_a_running_guest() {
+    assert_snapshots_survive(&["node maintain -f node2.t", CONVERT]);
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn snapshots_move_and_convert_with_a_stopped_guest() {
+    let stop = "instance shutdown --timeout 0 web1.t";
+    let cold_move = "instance move -f -n node3.t web1.t";
+    assert_snapshots_survive(&[stop, cold_move, CONVERT, "instance startup web1.t"]);
+}
+
 #[test]
 #[ignore = "needs QEMU"]
 fn a_clone_of_a_running_guest_is_consistent() {

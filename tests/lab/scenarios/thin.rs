@@ -1,5 +1,7 @@
 //! Scenarios for disks on thin volumes; see `docs/storage.md` and `docs/backups.md`.
 
+use gantry_lab::{Hardware, Machine, boot, form_cluster};
+
 use crate::lvm::cluster;
 
 const CREATE_POOL: &str = "lvcreate -q -T -L 32M xenvg/thin";
@@ -51,6 +53,46 @@ fn a_revert_keeps_the_size_and_the_tag_of_the_volume() {
     lab.run("lvs --units m -o lv_size,lv_tags xenvg").assert_matches(r"16.00m +originstname\+web1");
     lab.remove_guest();
     lab.run("lvs --noheadings -o name xenvg").assert_is("thin");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn snapshots_survive_moves_and_conversions_and_keep_sharing_their_blocks() {
+    let machines: [Machine; 2] = boot(Hardware::Plain);
+    for machine in &machines {
+        machine.create_volume_group();
+        machine.run("lvcreate -q -T -L 64M xenvg/thin");
+    }
+    form_cluster(&machines, "--enabled-disk-templates thin,file");
+    let [lab1, lab2] = &machines;
+    lab1.add_guest("-t thin -s 8M -n lab1 --no-start");
+    let checksum =
+        |lab: &Machine| lab.run(&format!("head -c 8M {DISK} | md5sum")).text().to_owned();
+    let write = format!("dd if=/dev/urandom of={DISK} oflag=direct");
+    let changes = [
+        format!("{write} bs=1M seek=1 count=6"),
+        format!("{write} bs=64k seek=20 count=1"),
+        format!("gantry instance grow-disk web1 0 4M; blkdiscard -f -o 2M -l 64K {DISK}"),
+    ];
+    let checksums = changes.map(|change| {
+        lab1.run(&format!("{change}; gantry instance snapshot web1"));
+        checksum(lab1)
+    });
+
+    lab1.run("gantry instance move -f -n lab2 web1");
+    let used_percent =
+        lab2.run("lvs --noheadings -o data_percent xenvg/thin").last_number(r"(\d+)\.");
+    assert!(used_percent < 15, "6 MiB of data take {used_percent} % of 64 MiB");
+    lab1.run("gantry instance startup web1; gantry instance modify -f -t file web1");
+    lab1.run("gantry instance modify -f -t thin web1; gantry instance move -f --live -n lab1 web1");
+    lab1.run("gantry instance shutdown --timeout 0 web1");
+
+    for (number, expected) in (1..).zip(checksums) {
+        lab1.run(&format!("gantry instance revert-snapshot -f web1 snap{number}"));
+        lab1.run("gantry instance activate-disks web1");
+        assert_eq!(checksum(lab1), expected, "snap{number}");
+    }
+    lab2.run("lvs --noheadings -o name xenvg").assert_is("thin");
 }
 
 #[test]

@@ -27,7 +27,7 @@ mod remove;
 mod rename;
 pub(crate) mod settings;
 mod shutdown;
-mod snapshots;
+pub(crate) mod snapshots;
 mod startup;
 #[cfg(test)]
 mod state_tests;

@@ -118,6 +118,11 @@ impl Plan {
         disks_only_in(&self.new, &self.old).filter(|disk| !self.attached.contains(&disk.uuid))
     }
 
+    /// Whether a conversion gives the new disks the snapshots of the old ones.
+    fn copies_snapshots(&self) -> bool {
+        self.new.snapshots != self.old.snapshots
+    }
+
     /// The disks that are created or converted.
     fn created_or_converted_disks(&self) -> impl Iterator<Item = &Disk> {
         let is_old = |disk: &Disk| {
@@ -264,7 +269,9 @@ impl LogicalUnit for InstanceSetParams {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let mut plan = build_plan(self, state, facts)?;
         state.check_network_owners(&plan.new)?;
-        super::snapshots::check_no_snapshots(&plan.old, disks_only_in(&plan.old, &plan.new))?;
+        if !plan.copies_snapshots() {
+            super::snapshots::check_no_snapshots(&plan.old, disks_only_in(&plan.old, &plan.new))?;
+        }
         crate::steps::exclusive::check(state, plan.new.nodes(), plan.created_or_converted_disks())?;
         if sets_os(self) {
             // A variant that was forced earlier remains accepted.
@@ -327,7 +334,7 @@ impl LogicalUnit for InstanceSetParams {
                 Replicas::for_node(new, node.uuid).wrap_in_promotion(wipe_padding_steps(new, done)),
             );
         }
-        steps.extend(plan.copies.iter().cloned());
+        steps.extend(convert::copy_steps(plan, done));
         let live = plan.switches_disks.then_some(LiveCopy { old, new });
         steps.extend(live.iter().flat_map(|copies| copies.steps(None, done)));
         if let Some(secondary) = new.secondary.filter(|_| self.wait_for_sync) {
@@ -468,6 +475,7 @@ fn build_deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
         Some(os(new)).filter(|change| *change != os(old)),
         (new.settings != old.settings)
             .then(|| InstanceChange::Settings(Box::new(new.settings.clone()))),
+        plan.copies_snapshots().then(|| InstanceChange::Snapshots(new.snapshots.clone())),
         (new.former_addresses != old.former_addresses)
             .then(|| InstanceChange::FormerAddresses(new.former_addresses.clone())),
         (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),

@@ -15,22 +15,21 @@ use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceMove;
-use gantry_model::rpc::calls::{DiskGrow, DiskVersion};
+use gantry_model::rpc::calls::DiskGrow;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::create::create_disk_step;
 use super::migrate::{Migration, can_run_query, with_disks};
+use super::snapshots::copy::{self, SnapshotCopy};
 use crate::steps::activation::activation_steps;
-use crate::steps::disk_sizes::initial_content;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::mirror::{check_usable, discard_step};
 use crate::steps::policy::check_new_group;
 use crate::steps::relocation::keep_down_delta;
-use crate::steps::transfer::Transfer;
 use crate::steps::wipe::wipe_padding_steps;
 use crate::steps::{cdrom, disk_sizes, guest};
 use crate::{
@@ -55,6 +54,13 @@ pub struct Plan {
     wipes: bool,
     /// The migration plan, for a live move.
     migration: Option<Box<Migration>>,
+}
+
+impl Plan {
+    fn snapshot_copy(&self) -> SnapshotCopy<'_> {
+        let Self { old, new, source, compression, .. } = self;
+        SnapshotCopy { old, new, source, compression: *compression }
+    }
 }
 
 fn find_instance_and_target<'a>(
@@ -149,7 +155,6 @@ impl LogicalUnit for InstanceMove {
         let source = guest::primary(state, old)?.as_ref();
         let compression = parse_compression(self, state)?;
         check_finished(old)?;
-        super::snapshots::check_no_snapshots(old, &old.disks)?;
         guest::check_not_running_elsewhere(state, facts, old, None)?;
         let log_lines =
             Vec::from_iter(check_new_group(state, source, target, old, self.ignore_ipolicy)?);
@@ -175,6 +180,7 @@ impl LogicalUnit for InstanceMove {
             disk.uuid = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
             disk.location = disk.location.copy_location(disk.uuid, disk.index);
         }
+        new.snapshots = copy::plan(old, &new.disks)?;
         let mut spec = GuestSpec { balloon, ..guest::spec_for_target(state, &new, target)? };
         let iso_steps =
             if restarts { cdrom::prepare_start(state, &mut spec, target)? } else { Vec::new() };
@@ -221,6 +227,7 @@ impl LogicalUnit for InstanceMove {
         if plan.wipes {
             steps.extend(wipe_padding_steps(new, done));
         }
+        steps.extend(plan.snapshot_copy().steps(done));
         if let Some(migration) = migration {
             steps.extend(with_disks::steps(migration, new, assign_step(plan, done), done));
         } else {
@@ -258,7 +265,10 @@ fn assign_step(Plan { old, new, is_up, target, spec, .. }: &Plan, done: &[StepRe
     ];
     let delta =
         |(expected, change)| ConfigDelta::InstanceChange { instance: old.uuid, expected, change };
-    let deltas = changes.map(delta).into_iter().chain(keep_down_delta(old, *is_up));
+    let snapshots = (!new.snapshots.is_empty())
+        .then(|| (None, InstanceChange::Snapshots(new.snapshots.clone())));
+    let deltas =
+        changes.into_iter().chain(snapshots).map(delta).chain(keep_down_delta(old, *is_up));
     let action = StepAction::Config(deltas.collect());
     Step::new(format!("assign the instance to node {}", target.name), action).settles()
 }
@@ -266,7 +276,6 @@ fn assign_step(Plan { old, new, is_up, target, spec, .. }: &Plan, done: &[StepRe
 /// Returns the steps that copy one disk.
 fn copy_steps(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
     let source = plan.source.uuid;
-    let target = plan.target.uuid;
     let mut steps = Vec::new();
     if to.size > from.size {
         // Chunks are whole MiB, but a file that a script has enlarged may end inside one.
@@ -274,16 +283,6 @@ fn copy_steps(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<S
         let name = format!("round disk {} up", to.index);
         steps.push(Step::new(name, StepAction::call(source, DiskGrow { disk })));
     }
-    let transfer = Transfer {
-        source: &plan.source,
-        from: plan.old.volume(from, source),
-        version: DiskVersion::Current,
-        target,
-        to: plan.new.volume(to, target),
-        content: initial_content(to, done),
-        compression: plan.compression,
-    };
-    steps.extend(transfer.steps(done));
-    steps.push(transfer.withdraw_step());
+    steps.extend(plan.snapshot_copy().present_steps(from, to, done));
     steps
 }

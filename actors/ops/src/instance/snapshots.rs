@@ -97,6 +97,7 @@ pub(crate) fn check_no_snapshots<'a>(
     )))
 }
 
+pub(crate) mod copy;
 pub(crate) mod remove;
 pub(crate) mod revert;
 pub(crate) mod take;

@@ -127,6 +127,7 @@ pub(super) fn all() -> Vec<Sample> {
         named("take a snapshot", snapshot_op("TAKE", "new"), with_snapshot()),
         named("revert to a snapshot", snapshot_op("REVERT", "old"), with_snapshot()),
         named("remove a snapshot", snapshot_op("REMOVE", "old"), with_snapshot()),
+        named("move with a snapshot", op("INSTANCE_MOVE", to_node3.clone()), with_snapshot()),
         named("clone a snapshot", clone_op(json!({ "snapshot_name": "old" })), with_snapshot()),
         named("clone live", clone_op(json!({ "pnode": "node3" })), with_kvm(File)),
         named("clone live on LVM", clone_op(json!({})), with_kvm(Plain)),

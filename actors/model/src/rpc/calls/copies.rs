@@ -27,6 +27,8 @@ pub enum SnapshotAction {
     /// Takes the snapshot, replacing leftovers of an earlier attempt. A running guest pauses
     /// briefly.
     Take,
+    /// Like [`Self::Take`], for new disks that the guest does not use yet. It is not disturbed.
+    TakeOfCopies,
     /// Changes nothing, but fails if a revert would fail.
     Check,
     /// Reverts the disks to the snapshot. They keep their size. The guest must be stopped.

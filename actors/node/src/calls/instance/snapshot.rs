@@ -152,6 +152,12 @@ async fn execute(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, 
             outcome.warnings.extend(released.err().map(|error| ErrorChain(&error).to_string()));
             return Ok(outcome);
         }
+        SnapshotAction::TakeOfCopies => {
+            for disk in &disks {
+                ensure_not_in_use(env, disk.volume, ERROR_CONTEXT).await?;
+            }
+            take(env, None, call, &disks).await?;
+        }
         SnapshotAction::Remove => discard(call, &disks).await?,
         SnapshotAction::Check => {
             for disk in &disks {

@@ -10,7 +10,7 @@ use gantry_model::config::disks::{DiskKind, NewDisk};
 use gantry_model::config::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::jobs::steps::{Step, StepAction};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
@@ -19,6 +19,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use super::Plan;
 use crate::instance::create::{check_directory, check_disk, check_enabled, create_replica_step};
 use crate::instance::disks::replace::KEEPS_REPLICAS;
+use crate::instance::snapshots::copy::{self, SnapshotCopy};
 use crate::steps::activation::activation_steps;
 use crate::steps::allocator::check_iallocator;
 use crate::steps::disk_sizes::size_of_copy;
@@ -210,6 +211,9 @@ pub(super) fn plan_change(
             disk.location = choose_location(op, state, &plan.old, disk, new.disk_template)?;
         }
         links::assign_links(state, facts, &mut new)?;
+        if new.disk_template.has_snapshots() {
+            plan.new.snapshots = copy::plan(&plan.old, &new.disks)?;
+        }
         plan_copy(&new, plan);
     }
     plan.report_change("disk_template", new.disk_template);
@@ -284,4 +288,19 @@ fn plan_copy(new: &Instance, plan: &mut Plan) {
         plan.copies
             .push(copy.with_message(format!("* copying disk {index} to template {template}")));
     }
+}
+
+/// Returns the steps that fill the new disks. A running guest's present content follows later.
+pub(super) fn copy_steps(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+    if !plan.copies_snapshots() {
+        return plan.copies.clone();
+    }
+    let Plan { old, new, node, .. } = plan;
+    let snapshots = SnapshotCopy { old, new, source: node, compression: 0 };
+    let mut steps = snapshots.steps(done);
+    if !plan.switches_disks {
+        let pairs = old.disks.iter().zip(&new.disks);
+        steps.extend(pairs.flat_map(|(from, to)| snapshots.present_steps(from, to, done)));
+    }
+    steps
 }

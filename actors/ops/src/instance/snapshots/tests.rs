@@ -1,9 +1,10 @@
 //! Tests of the snapshot opcodes, including interrupted and failed jobs.
 
 use gantry_model::config::DiskTemplate::{File, Plain};
+use gantry_model::config::SNAPSHOTS_MAX;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::steps::{StepRecord, StepResult};
+use gantry_model::jobs::steps::{STEPS_MAX, StepRecord, StepResult};
 use gantry_model::opcodes::OpCode;
 use gantry_model::units::Timestamp;
 use serde_json::json;
@@ -47,12 +48,51 @@ fn error_for_an_unsupported_template_lists_the_supported_ones() {
 
 #[test]
 fn nothing_replaces_a_disk_that_has_snapshots() {
-    let move_op = op("INSTANCE_MOVE", json!({ "instance_name": "web1", "target_node": "node3" }));
     let disk_op = |verb: &str| modify(json!({ "disks": [[verb, 0, {}]] }));
     let recreate_op = op("INSTANCE_RECREATE_DISKS", json!({ "instance_name": "web1" }));
-    for op in [move_op, convert(Plain), disk_op("remove"), disk_op("detach"), recreate_op] {
+    for op in [convert(Plain), disk_op("remove"), disk_op("detach"), recreate_op] {
         assert!(error_message(&with_snapshot(), op).contains("would lose snapshots"));
     }
+}
+
+fn move_op() -> OpCode {
+    op("INSTANCE_MOVE", json!({ "instance_name": "web1", "target_node": "node3" }))
+}
+
+#[test]
+fn a_snapshot_refers_to_the_copies_of_only_the_disks_that_it_had() {
+    let mut fixture = with_snapshot();
+    fixture.seed += 1;
+    fixture.run(modify(json!({ "disks": [["add", { "size": 8 }]] })));
+    let original = fixture.instance().disks[0].uuid;
+    fixture.seed += 1;
+    fixture.run(move_op());
+    let instance = fixture.instance();
+    assert_ne!(instance.disks[0].uuid, original);
+    assert_eq!(instance.snapshots[0].disks, [instance.disks[0].uuid]);
+}
+
+#[test]
+fn an_incomplete_snapshot_is_not_copied() {
+    let mut fixture = with_snapshot();
+    interrupt(&mut fixture, &snapshot_op("REMOVE", "old"), 1);
+    assert!(error_message(&fixture, move_op()).contains("snapshot old is incomplete"));
+}
+
+#[test]
+fn the_steps_of_a_job_suffice_for_all_snapshots_of_three_disks() {
+    let mut fixture = with_stopped(File);
+    for _ in 1..3 {
+        fixture.seed += 1;
+        fixture.run(modify(json!({ "disks": [["add", { "size": 64 }]] })));
+    }
+    for number in 0..SNAPSHOTS_MAX {
+        fixture.seed += 1;
+        fixture.run(snapshot_op("TAKE", &format!("s{number}")));
+    }
+    fixture.seed += 1;
+    let steps = all_steps(&move_op(), &fixture.check(&move_op()).expect("possible"));
+    assert!(steps.len() < STEPS_MAX as usize * 3 / 4, "{}", steps.len());
 }
 
 #[test]

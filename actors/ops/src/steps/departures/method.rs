@@ -12,6 +12,7 @@ use gantry_model::rpc::report::{GuestReport, NodeInfo};
 use gantry_model::tasks::TaskKind;
 use gantry_model::workflows::{MoveMethod, StopPolicy};
 
+use crate::instance::snapshots::copy::{self, SnapshotObstacle};
 use crate::steps::guest;
 
 /// What the nodes have said about themselves and their guests.
@@ -85,8 +86,8 @@ pub(super) enum Obstacle {
     LostDisks { backup: String },
     #[error("its disks are local, and are not to be copied")]
     CopyAvoided,
-    #[error("its snapshots cannot move with its local disks; `remove-snapshot` removes them")]
-    Snapshots,
+    #[error(transparent)]
+    Snapshots(#[from] SnapshotObstacle),
     #[error("only KVM can copy the disks of a running guest")]
     NoLiveCopy,
     #[error(transparent)]
@@ -140,8 +141,8 @@ fn check_can_copy(
         Err(Obstacle::LostDisks { backup: describe_newest_backup(state, instance) })
     } else if stops == StopPolicy::AvoidCopies {
         Err(Obstacle::CopyAvoided)
-    } else if !instance.snapshots.is_empty() {
-        Err(Obstacle::Snapshots)
+    } else if let Some(obstacle) = copy::find_obstacle(instance) {
+        Err(obstacle.into())
     } else {
         Ok(())
     }

@@ -36,11 +36,10 @@ fn permission_to_stop_leaves_a_guest_alone_that_can_move_with_its_disks() {
 }
 
 #[test]
-fn a_guest_with_snapshots_of_local_disks_stays_or_stops() {
+fn a_guest_moves_with_the_snapshots_of_its_local_disks() {
     let mut fixture = with_kvm(DiskTemplate::File);
     fixture.run(snapshot_op("TAKE", "old"));
-    assert_plan(&fixture, StopPolicy::Never, "stays: its snapshots");
-    assert_plan(&fixture, StopPolicy::IfNeeded, "stops: its snapshots");
+    assert_plan(&fixture, StopPolicy::Never, "moves live, with its disks");
 }
 
 #[test]
@@ -77,7 +76,7 @@ fn a_guest_needs_a_node_with_its_minmem() {
 
 #[test]
 fn local_disks_need_space_in_the_pool_of_their_template() {
-    let mut fixture = with_kvm(DiskTemplate::Plain);
+    let mut fixture = with_kvm(DiskTemplate::File);
     fixture.info.pools.iter_mut().for_each(|pool| pool.free.0 = 1);
     assert_plan(&fixture, StopPolicy::Never, "stays: too little disk space on node1, node3");
 }
