@@ -3,6 +3,11 @@
 use gantry_model::config::disks::{DrbdLink, DrbdProtocol};
 use gantry_model::params::InheritedValue;
 
+/// How long the peer may take to answer a ping, in tenths of a second. A busy host misses DRBD's
+/// own half second, and during a migration that ends in a split brain. A higher value holds up
+/// writes for longer after a real failure.
+const PING_TIMEOUT_DS: u32 = 50;
+
 fn split_options(custom: &str) -> impl Iterator<Item = String> {
     custom.split_whitespace().map(str::to_owned)
 }
@@ -57,6 +62,10 @@ pub(super) fn net_options(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
     // Resolve a split brain automatically only if one replica has no changes.
     let policies = ["--after-sb-0pri=discard-zero-changes", "--after-sb-1pri=consensus"];
     let mut options = Vec::from(policies.map(str::to_owned));
+    // With two values, the options in effect would never match these.
+    if !params.net_custom.contains("--ping-timeout") {
+        options.push(format!("--ping-timeout={PING_TIMEOUT_DS}"));
+    }
     options.extend(split_options(&params.net_custom));
     // These options come last, so that no custom option overrides them.
     options.extend([
@@ -98,6 +107,16 @@ mod tests {
             --c-plan-ahead=20 --c-fill-target=0 --c-delay-target=1 --c-max-rate=9000 \
             --c-min-rate=4096 --al-extents 3389";
         assert_eq!(disk_options(&link(&overrides), true).join(" "), expected);
+    }
+
+    #[test]
+    fn a_custom_ping_timeout_overrides_the_default() {
+        let timeouts = |overrides| {
+            let options = net_options(&link(overrides), true).into_iter();
+            options.filter(|option| option.contains("ping-timeout")).collect::<Vec<_>>()
+        };
+        assert_eq!(timeouts(&[]), ["--ping-timeout=50"]);
+        assert_eq!(timeouts(&[("net-custom", "--ping-timeout=5")]), ["--ping-timeout=5"]);
     }
 
     // covers: D27 D28

@@ -4,7 +4,7 @@ mod rate_limits;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use gantry_lab::{Hardware, LONG_DRBD_PING_TIMEOUT, Machine, boot, form_cluster};
+use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
 const FILTER_VLANS: &str = "ip link set xen-br0 type bridge vlan_filtering 1";
 
@@ -61,7 +61,7 @@ pub(crate) fn kvm_cluster<const N: usize>() -> [Machine; N] {
     let options = "--enabled-disk-templates file,drbd -H 'kvm:kvm_flag=enabled,\
         kernel_path=/srv/vmlinux,initrd_path=/srv/shell,\
         kernel_args=quiet cryptomgr.notests mitigations=off norandmaps no_timer_check'";
-    form_cluster(&machines, &format!("{options} {LONG_DRBD_PING_TIMEOUT}"));
+    form_cluster(&machines, options);
     machines
 }
 

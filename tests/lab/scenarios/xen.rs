@@ -7,7 +7,7 @@
 mod guests;
 mod migration;
 
-use gantry_lab::{Hardware, LONG_DRBD_PING_TIMEOUT, Machine, ParameterTable, boot, form_cluster};
+use gantry_lab::{Hardware, Machine, ParameterTable, boot, form_cluster};
 
 pub(crate) const ADD_LINUX: &str = "gantry instance add -s 4M --no-install web1";
 pub(crate) const ADD_HVM: &str = "gantry instance add -s 4M --image /srv/hvm.img web1";
@@ -40,7 +40,7 @@ pub(crate) fn cluster<const N: usize>(hardware: Hardware) -> [Machine; N] {
     let machines = boot(hardware);
     machines.iter().for_each(Machine::create_volume_group);
     let backends = "--enabled-hypervisors xen-pvm,xen-hvm --enabled-disk-templates file,plain,drbd";
-    form_cluster(&machines, &format!("{backends} {HVPARAMS} {LONG_DRBD_PING_TIMEOUT}"));
+    form_cluster(&machines, &format!("{backends} {HVPARAMS}"));
     machines
 }
 

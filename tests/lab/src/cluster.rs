@@ -8,10 +8,6 @@ pub const POLICY: &str = "--ipolicy-bounds-specs \
     min:memory-size=32,cpu-count=1,disk-count=0,disk-size=1,nic-count=0,spindle-use=0/\
     max:memory-size=32768,cpu-count=8,disk-count=16,disk-size=1048576,nic-count=8,spindle-use=12";
 
-/// An option of `cluster init`. While an emulated machine migrates a Linux guest, it can miss
-/// DRBD's default of half a second, which ends in a split brain. This gives it five seconds.
-pub const LONG_DRBD_PING_TIMEOUT: &str = "-D drbd:net-custom=--ping-timeout=50";
-
 /// Creates a cluster, passing `options` to `cluster init`. The first machine is the master and the
 /// only voter, because emulated machines on a busy host would lose elections. Guests have 32 MiB.
 pub fn form_cluster(machines: &[Machine], options: &str) {

@@ -20,7 +20,7 @@ mod servers;
 mod shell;
 mod write_log;
 
-pub use cluster::{LONG_DRBD_PING_TIMEOUT, POLICY, form_cluster};
+pub use cluster::{POLICY, form_cluster};
 pub use container::{Container, Network};
 pub use disk_model::DiskModel;
 pub use ganeti::{GanetiCluster, GanetiVersion};

@@ -6,6 +6,7 @@
 mod pair;
 mod random;
 
+use gantry_lab::{Hardware, Machine, boot, form_cluster};
 use pair::{HEALTH_COMMAND, ReplicaPair};
 
 const FAILOVER: &str = "gantry instance failover -f web1";
@@ -140,4 +141,23 @@ fn a_failover_waits_until_drbd_has_noticed_the_power_loss() {
 
     pair.write(3).expect("the new primary writes");
     assert!(pair.read_blocks(3).contains(&block));
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn replicas_stay_connected_while_their_link_stalls_for_two_seconds() {
+    let machines: [Machine; 2] = boot(Hardware::Plain);
+    machines.iter().for_each(Machine::create_volume_group);
+    // With a ping every second, one falls into the stall.
+    let options = "--enabled-disk-templates drbd --enabled-hypervisors fake \
+        -D drbd:net-custom=--ping-int=1";
+    form_cluster(&machines, options);
+    let [lab1, _] = &machines;
+    lab1.add_guest("-t drbd -n lab1:lab2 -s 8M");
+
+    lab1.run("ip route add blackhole 198.51.100.2; sleep 2; ip route flush type blackhole");
+    lab1.run("dd if=/dev/zero of=$(echo /dev/drbd[0-9]*) count=1 oflag=direct conv=nocreat");
+
+    lab1.run("dmesg").assert_lacks("PingAck did not arrive");
+    lab1.run(HEALTH_COMMAND).assert_is("ok");
 }
