@@ -237,6 +237,9 @@ fn shorten_definitions(
 /// route with each subnet that it considers.
 const ROUTES_MAX: usize = 65_536;
 
+/// The limit of Linux.
+const INTERFACE_NAME_BYTES_MAX: usize = 15;
+
 impl HealthReport {
     fn shorten(&mut self, budget: &mut TextBudget) {
         if let Some(drbd_version) = &mut self.drbd_version {
@@ -252,6 +255,7 @@ impl HealthReport {
         TextBudget::new().fit_texts(&mut self.missing_files);
         self.unknown_replicas.truncate(POOLS_MAX);
         self.addresses.truncate(POOLS_MAX);
+        self.addresses.retain(|(interface, _)| interface.len() <= INTERFACE_NAME_BYTES_MAX);
         self.disks.truncate(VOLUMES_MAX);
         self.guests_lacking_certificates.truncate(GUESTS_MAX);
         for (_, defect) in &mut self.disks {

@@ -84,8 +84,8 @@ pub struct HealthReport {
     pub definitions: Vec<OsDefinition>,
     /// The `guest_files` that do not exist.
     pub missing_files: Vec<String>,
-    /// The addresses of its interfaces, without loopback and link-local ones.
-    pub addresses: Vec<std::net::IpAddr>,
+    /// Its addresses, each with its interface, without loopback and link-local ones.
+    pub addresses: Vec<(String, std::net::IpAddr)>,
     /// The neighbors that the node could not connect to.
     pub unreachable_neighbors: Vec<NodeUuid>,
     /// The running guests whose secure boot lacks Microsoft's certificates of 2023.

@@ -252,7 +252,9 @@ fn a_pool_skips_the_addresses_that_another_network_uses_on_its_link() {
 #[test]
 fn a_new_subnet_reserves_the_addresses_that_nodes_have_in_it() {
     let mut fixture = with_network(Fixture::new());
-    let addresses = vec!["2001:db8::1".parse().expect("an address")];
+    let addresses = [(link_of_first(&fixture).as_str(), "2001:db8::1"), ("other", "2001:db8::2")]
+        .map(|(interface, ip)| (interface.to_owned(), ip.parse().expect("an address")))
+        .into();
     let report = HealthReport { addresses, ..FakeNodes::healthy_report() };
     fixture.nodes.health_reports.insert(node_id(3), report);
     fixture.run(modify_network(json!({ "network6": "2001:db8::/64" })));

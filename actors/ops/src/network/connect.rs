@@ -139,7 +139,7 @@ impl LogicalUnit for NetworkConnect {
             overlaps::check_disjoint(state, &plan.network, &plan.group, &new).map_err(|fault| {
                 wrong_state(format!("{}; --no-conflicts-check connects it anyway", fault.message))
             })?;
-            let note = overlaps::reserve_node_addresses(state, facts, &mut plan.network);
+            let note = overlaps::reserve_node_addresses(state, facts, &new, &mut plan.network);
             plan.reserves_addresses = note.is_some();
             plan.log_lines.extend(note);
         }

@@ -85,8 +85,8 @@ impl LogicalUnit for NetworkSetParams {
             for group in state.groups_connected_to(old.uuid) {
                 let Some(link) = group.networks.get(&old.uuid) else { continue };
                 super::overlaps::check_disjoint(state, &added, group, link)?;
+                super::overlaps::reserve_node_addresses(state, facts, link, &mut new);
             }
-            super::overlaps::reserve_node_addresses(state, facts, &mut new);
         }
         let before = old.external_addresses();
         let after = new.external_addresses();

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Address, Instance, LinkKind, Network, NicParams, NodeGroup};
+use gantry_model::config::{Address, Instance, LinkKind, Network, NicMode, NicParams, NodeGroup};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{GroupUuid, InstanceUuid};
 use gantry_model::rpc::facts::{Fact, Facts};
+use gantry_model::verify::HealthReport;
 
 use crate::{format_names, wrong_state};
 
@@ -65,17 +66,34 @@ pub(crate) fn is_assignable(state: &ClusterState, network: &Network, address: Ad
         && state.cluster_addresses().all(|known| known != address)
 }
 
-/// Reserves the addresses that nodes have reported in their health checks, such as those of another
-/// family on their bridge. Returns a line for the job log if there are any.
+/// The addresses of a node that a guest on this link would conflict with.
+pub(crate) fn addresses_on_link<'a>(
+    report: &'a HealthReport,
+    link: &'a NicParams,
+) -> impl Iterator<Item = Address> + 'a {
+    let is_on_link = |interface: &str| match link.mode {
+        NicMode::Routed => true,
+        // The node joins a VLAN of a bridge through an interface such as `br0.100`.
+        _ => interface
+            .strip_prefix(link.link.as_str())
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.')),
+    };
+    let addresses = report.addresses.iter().filter(move |(interface, _)| is_on_link(interface));
+    addresses.map(|(_, ip)| Address(*ip))
+}
+
+/// Reserves the addresses that nodes have reported on `link`, such as those of another family on
+/// their bridge. Returns a line for the job log if there are any.
 pub(super) fn reserve_node_addresses(
     state: &ClusterState,
     facts: &Facts,
+    link: &NicParams,
     network: &mut Network,
 ) -> Option<String> {
     let mut addresses = Vec::new();
     for (_, _, fact) in &facts.answers {
         if let Fact::HealthReport(report) = fact {
-            addresses.extend(report.addresses.iter().copied().map(Address));
+            addresses.extend(addresses_on_link(report, link));
         }
     }
     addresses.retain(|address| {

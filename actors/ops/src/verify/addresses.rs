@@ -3,23 +3,38 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use gantry_model::config::{Address, Defaults, Instance};
+use gantry_model::config::{Address, Defaults, Instance, NicParams};
 use gantry_model::verify::Code;
 
 use super::{Findings, Scope};
 use crate::format_names;
-use crate::network::overlaps::{find_user_on_link, is_assignable};
+use crate::network::overlaps::{addresses_on_link, find_user_on_link, is_assignable};
 
-/// The addresses of all nodes and of the master, and what the group's nodes have reported.
-pub(super) fn list_host_addresses(scope: &Scope<'_>) -> BTreeSet<IpAddr> {
+/// Whether a node has reported this address on `link`.
+fn is_host_address(scope: &Scope<'_>, link: &NicParams, address: Address) -> bool {
+    let mut reports = scope.nodes.iter().filter_map(|node| scope.evidence.health_report(node));
+    reports.any(|(_, report)| addresses_on_link(report, link).any(|own| own == address))
+}
+
+/// An index of the addresses of the machines, so that an instance needs no search.
+pub(super) struct HostAddresses {
+    /// Those in the configuration.
+    cluster: BTreeSet<IpAddr>,
+    /// Those that the group's nodes have reported, on whatever link.
+    reported: BTreeSet<IpAddr>,
+}
+
+pub(super) fn list_host_addresses(scope: &Scope<'_>) -> HostAddresses {
     let reports = scope.nodes.iter().filter_map(|node| scope.evidence.health_report(node));
-    let reported = reports.flat_map(|(_, report)| report.addresses.iter().copied());
-    scope.state.cluster_addresses().map(|address| address.0).chain(reported).collect()
+    HostAddresses {
+        cluster: scope.state.cluster_addresses().map(|address| address.0).collect(),
+        reported: reports.flat_map(|(_, report)| &report.addresses).map(|(_, ip)| *ip).collect(),
+    }
 }
 
 pub(super) fn check_instance(
     scope: &Scope<'_>,
-    hosts: &BTreeSet<IpAddr>,
+    hosts: &HostAddresses,
     instance: &Instance,
     findings: &mut Findings,
 ) {
@@ -28,7 +43,9 @@ pub(super) fn check_instance(
     for (index, nic) in instance.nics.iter().enumerate() {
         for ip in nic.addresses() {
             let link = Defaults { cluster, group: Some(group) }.nic_parameters(nic);
-            let text = if hosts.contains(&ip) {
+            let text = if hosts.cluster.contains(&ip)
+                || (hosts.reported.contains(&ip) && is_host_address(scope, &link, Address(ip)))
+            {
                 format!("its address {ip} is also that of a node or the master")
             } else if let Some(other) =
                 find_user_on_link(state, group.uuid, &link, ip, Some(instance.uuid))
@@ -50,8 +67,9 @@ pub(super) fn check_pools(scope: &Scope<'_>, findings: &mut Findings) {
     let Scope { state, group, .. } = scope;
     for node in &scope.nodes {
         let Some((_, report)) = scope.evidence.health_report(node) else { continue };
-        for network in group.networks.keys().filter_map(|uuid| state.networks.get(uuid)) {
-            let addresses = report.addresses.iter().copied().map(Address);
+        for (uuid, link) in &group.networks {
+            let Some(network) = state.networks.get(uuid) else { continue };
+            let addresses = addresses_on_link(report, link);
             let exposed: Vec<Address> =
                 addresses.filter(|address| is_assignable(state, network, *address)).collect();
             let Some(list) = format_names(&exposed) else { continue };

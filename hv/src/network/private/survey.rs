@@ -21,10 +21,14 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A route with a shorter prefix is a default route. VPNs split that into two halves.
 const PREFIX_LEN_MIN: u8 = 8;
 
-/// The routable addresses of this machine, outside the private networks.
+/// The routable addresses of this machine outside the private networks, each with its interface.
 #[must_use]
-pub fn list_host_addresses() -> Vec<IpAddr> {
-    list_uplinks().into_values().flatten().collect()
+pub fn list_host_addresses() -> Vec<(String, IpAddr)> {
+    let mut addresses = Vec::new();
+    for (interface, ips) in list_uplinks() {
+        addresses.extend(ips.into_iter().map(|ip| (interface.clone(), ip)));
+    }
+    addresses
 }
 
 /// The interfaces that have a routable address outside the private networks, with those addresses.
