@@ -53,6 +53,7 @@ mod repository;
 mod request_burst;
 mod restores;
 mod routing;
+mod sequences;
 mod service;
 mod takeover;
 mod takeover_series;

@@ -31,6 +31,7 @@ mod readme;
 mod recordings;
 mod replicas;
 mod s3;
+mod sequences;
 mod services;
 mod settings;
 mod shared;

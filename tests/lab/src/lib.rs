@@ -16,6 +16,7 @@ mod ganeti;
 mod machine;
 mod parameter_table;
 mod sandbox;
+pub mod sequences;
 mod servers;
 mod shell;
 mod write_log;

@@ -192,6 +192,11 @@ impl Output {
         self.stdout.trim()
     }
 
+    /// Both streams, without the script.
+    pub(crate) fn error_text(&self) -> String {
+        format!("{}{}", self.stdout, self.stderr)
+    }
+
     /// The join token that `node add` has printed.
     #[track_caller]
     pub fn join_token(&self) -> &str {

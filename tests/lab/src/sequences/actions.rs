@@ -1,0 +1,428 @@
+//! The commands of a sequence, each with its effect on the model and the refusals that are right.
+
+use fastrand::Rng;
+
+use super::Site;
+use super::model::{Backup, Disk, Instance, Model};
+
+/// Few names, so that they are used again and the features meet on the same instances.
+const NAMES: [&str; 4] = ["a.test", "b.test", "c.test", "d.test"];
+
+/// Their subnets overlap, and they share a link.
+pub(super) const NETWORKS: [(&str, &str); 2] = [("big", "10.9.0.0/24"), ("small", "10.9.0.0/25")];
+
+const QUOTA: &str = "quota";
+
+type Effect = Box<dyn FnOnce(&mut Model)>;
+
+/// A command line of `gantry`.
+pub(super) struct Command {
+    pub(super) line: String,
+    /// Applied if it succeeds. Otherwise nothing may change.
+    pub(super) effect: Effect,
+    /// It must succeed, unless its error contains one of these.
+    pub(super) refusals: Vec<&'static str>,
+    pub(super) is_job: bool,
+    /// Whether its effect is the same before and after any other such command.
+    pub(super) commutes: bool,
+    /// Whether the crash of a daemon may make it fail.
+    pub(super) is_live: bool,
+}
+
+impl Command {
+    pub(super) fn new(line: String, effect: impl FnOnce(&mut Model) + 'static) -> Self {
+        let effect = Box::new(effect);
+        Self { line, effect, refusals: Vec::new(), is_job: true, commutes: false, is_live: false }
+    }
+
+    fn unless(mut self, is_possible: bool, refusal: &'static str) -> Self {
+        self.refusals.extend(is_possible.then_some(refusal));
+        self
+    }
+
+    fn commuting(self) -> Self {
+        Self { commutes: true, ..self }
+    }
+}
+
+/// Chooses among what exists. An action returns `None` if it lacks an object.
+pub(super) struct Chooser<'a> {
+    pub(super) rng: Rng,
+    pub(super) model: &'a Model,
+    pub(super) site: &'a dyn Site,
+}
+
+impl<'a> Chooser<'a> {
+    fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
+        let items: Vec<T> = items.into_iter().collect();
+        self.rng.choice(items)
+    }
+
+    pub(super) fn instance(
+        &mut self,
+        is_suitable: fn(&Instance) -> bool,
+    ) -> Option<(String, &'a Instance)> {
+        let suitable = self.model.instances.iter().filter(|(_, instance)| is_suitable(instance));
+        self.pick(suitable).map(|(name, instance)| (name.clone(), instance))
+    }
+
+    fn any_instance(&mut self) -> Option<(String, &'a Instance)> {
+        self.instance(|_| true)
+    }
+
+    fn free_name(&mut self) -> Option<String> {
+        let instances = &self.model.instances;
+        self.pick(NAMES.into_iter().filter(|name| !instances.contains_key(*name)))
+            .map(str::to_owned)
+    }
+
+    fn backup(&mut self) -> Option<(String, Backup)> {
+        self.pick(&self.model.backups).map(|(id, backup)| (id.clone(), backup.clone()))
+    }
+
+    fn template(&mut self) -> &'static str {
+        self.pick(self.site.templates()).expect("the site has templates")
+    }
+
+    /// The value of `-n` for a new instance.
+    fn nodes(&mut self, template: &str) -> String {
+        // Most are on one node, so that its loss hits several kinds at once.
+        let primary = self.pick([1, 2, 2, 2, 3]).expect("there are nodes");
+        let name = self.site.node_name(primary);
+        if template == "drbd" {
+            format!("{name}:{}", self.site.node_name(primary % 3 + 1))
+        } else {
+            name
+        }
+    }
+}
+
+type Action = fn(&mut Chooser<'_>) -> Option<Command>;
+
+/// The actions with their weights.
+const ACTIONS: &[(usize, Action)] = &[
+    (5, create),
+    (2, clone),
+    (1, export_and_import),
+    (1, reinstall),
+    (1, reboot),
+    (3, remove),
+    (6, toggle_power),
+    (5, take_snapshot),
+    (3, revert),
+    (1, remove_snapshot),
+    (4, back_up),
+    (3, restore),
+    (2, restore_disks),
+    (1, prune),
+    (1, forget),
+    (1, toggle_protection),
+    (1, grow),
+    (1, add_disk),
+    (3, convert),
+    (3, relocate),
+    (1, rename),
+    (1, capture),
+    (1, remove_image),
+    (2, toggle_iso),
+    (1, eject),
+    (2, toggle_network),
+    (2, toggle_project),
+    (1, set_quota),
+];
+
+pub(super) fn choose(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let weighted = ACTIONS.iter().flat_map(|(weight, action)| std::iter::repeat_n(action, *weight));
+    chooser.pick(weighted)?(chooser)
+}
+
+pub(super) fn create(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let name = chooser.free_name()?;
+    let template = chooser.template();
+    let nodes = chooser.nodes(template);
+    let model = chooser.model;
+    let (source, disk) = match chooser.pick(&model.images).filter(|_| chooser.rng.bool()) {
+        Some((image, disk)) => (format!("-o image:{image}"), disk.clone()),
+        None => ("--no-install".to_owned(), Disk::new()),
+    };
+    let network = chooser.pick(model.networks.iter().copied());
+    let nic =
+        network.map_or("--no-nics".to_owned(), |name| format!("--net 0:network={name},ip=pool"));
+    let cdrom = if model.has_iso && chooser.rng.bool() { "--cdrom netinst" } else { "" };
+    let line = format!(
+        "instance add -t {template} -n {nodes} -s 8M -B memory=32 --no-start {source} {nic} \
+         {cdrom} {name}"
+    );
+    let instance = Instance { template, disks: vec![disk], network, ..Instance::default() };
+    let command = Command::new(line, move |model| drop(model.instances.insert(name, instance)));
+    Some(command.unless(true, "needs a disk of"))
+}
+
+fn clone(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (from, source) = chooser.any_instance()?;
+    let name = chooser.free_name()?;
+    let template = chooser.template();
+    let nodes = chooser.nodes(template);
+    let (option, disks) = match chooser.pick(&source.snapshots).filter(|_| chooser.rng.bool()) {
+        Some((snapshot, disks)) => (format!("--snapshot {snapshot}"), disks),
+        None => (String::new(), &source.disks),
+    };
+    let line = format!("instance clone -t {template} -n {nodes} {option} {from} {name}");
+    let copy = source.copy(template, disks.clone());
+    let command = Command::new(line, move |model| drop(model.instances.insert(name, copy)));
+    Some(command.unless(source.is_in_project, QUOTA))
+}
+
+fn export_and_import(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (from, source) = chooser.any_instance()?;
+    let name = chooser.free_name()?;
+    let template = chooser.template();
+    let [store, nodes] = ["any", template].map(|template| chooser.nodes(template));
+    let mac = if source.network.is_some() { "--net 0:mac=generate" } else { "" };
+    let line = format!(
+        "backup export --raw --long-sleep --shutdown-timeout 0 -n {store} {from} && \
+         gantry backup import -t {template} -n {nodes} --no-start --src-node {store} \
+         --src-dir {from} {mac} {name}"
+    );
+    let copy = Instance { is_in_project: false, ..source.copy(template, source.disks.clone()) };
+    let command = Command::new(line, move |model| drop(model.instances.insert(name, copy)));
+    Some(Command { is_job: false, ..command })
+}
+
+fn reinstall(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, _) = chooser.instance(|instance| !instance.is_running)?;
+    let (image, disk) = chooser.pick(chooser.model.images.clone())?;
+    let line = format!("instance reinstall -f -o image:{image} {name}");
+    let command = Command::new(line, move |model| model.instance(&name).disks[0] = disk);
+    Some(command.unless(true, "needs a disk of"))
+}
+
+fn reboot(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, _) = chooser.instance(|instance| instance.is_running)?;
+    let line = format!("instance reboot --shutdown-timeout 0 {name}");
+    Some(Command::new(line, |_| {}).commuting())
+}
+
+fn remove(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, _) = chooser.any_instance()?;
+    let line = format!("instance remove -f --shutdown-timeout 0 {name}");
+    Some(Command::new(line, move |model| drop(model.instances.remove(&name))))
+}
+
+fn toggle_power(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.any_instance()?;
+    let is_running = !instance.is_running;
+    let verb = if is_running { "startup" } else { "shutdown --timeout 0" };
+    let line = format!("instance {verb} {name}");
+    Some(Command::new(line, move |model| model.instance(&name).is_running = is_running))
+}
+
+fn take_snapshot(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.instance(|instance| instance.template != "drbd")?;
+    let snapshot = format!("s{}", chooser.rng.u32(..));
+    let line = format!("instance snapshot {name} {snapshot}");
+    let disks = instance.disks.clone();
+    let effect =
+        move |model: &mut Model| drop(model.instance(&name).snapshots.insert(snapshot, disks));
+    Some(Command::new(line, effect).unless(instance.is_in_project, QUOTA).commuting())
+}
+
+fn revert(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) =
+        chooser.instance(|instance| !instance.is_running && !instance.snapshots.is_empty())?;
+    let (snapshot, disks) = chooser.pick(instance.snapshots.clone())?;
+    let line = format!("instance revert-snapshot -f {name} {snapshot}");
+    Some(Command::new(line, move |model| {
+        model.instance(&name).disks[..disks.len()].clone_from_slice(&disks);
+    }))
+}
+
+fn remove_snapshot(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.instance(|instance| !instance.snapshots.is_empty())?;
+    let snapshot = chooser.pick(instance.snapshots.keys())?.clone();
+    let line = format!("instance remove-snapshot -f {name} {snapshot}");
+    Some(Command::new(line, move |model| drop(model.instance(&name).snapshots.remove(&snapshot))))
+}
+
+fn back_up(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (owner, instance) = chooser.any_instance()?;
+    let is_protected = chooser.rng.u8(..4) == 0;
+    let line = format!("backup create {} {owner}", if is_protected { "--protect" } else { "" });
+    let backup = Backup { owner, instance: instance.clone(), is_protected };
+    Some(Command::new(line, move |model| model.new_backups.push(backup)).commuting())
+}
+
+fn restore(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (id, backup) = chooser.backup()?;
+    let name = chooser.free_name()?;
+    Some(restore_as(chooser, &id, &backup, name))
+}
+
+pub(super) fn restore_as(
+    chooser: &mut Chooser<'_>,
+    id: &str,
+    Backup { owner, instance, .. }: &Backup,
+    name: String,
+) -> Command {
+    let template = chooser.template();
+    let nodes = chooser.nodes(template);
+    let mac = if instance.network.is_some() { "--net 0:mac=generate" } else { "" };
+    let line = format!(
+        "backup restore -t {template} -n {nodes} --no-start --from {owner} --backup {id} {mac} \
+         {name}"
+    );
+    let network = instance.network.filter(|network| chooser.model.networks.contains(network));
+    let copy = Instance {
+        network,
+        is_in_project: false,
+        ..instance.copy(template, instance.disks.clone())
+    };
+    Command::new(line, move |model| drop(model.instances.insert(name, copy)))
+}
+
+fn restore_disks(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (id, Backup { owner, instance: saved, .. }) = chooser.backup()?;
+    let (name, instance) = chooser.instance(|instance| !instance.is_running)?;
+    if saved.disks.len() != instance.disks.len() {
+        return None;
+    }
+    let line = format!("backup restore-disks -f --from {owner} --backup {id} {name}");
+    let is_foreign = saved.is_in_project != instance.is_in_project;
+    let command = Command::new(line, move |model| model.instance(&name).disks = saved.disks);
+    Some(command.unless(true, "MiB in the backup").unless(is_foreign, "project"))
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is an `Action`")]
+fn prune(_: &mut Chooser<'_>) -> Option<Command> {
+    Some(Command::new("backup prune -f".to_owned(), |model| model.was_pruned = true))
+}
+
+fn forget(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (id, backup) = chooser.backup()?;
+    let command = Command::new(format!("backup forget -f {id}"), move |model| {
+        assert!(!backup.is_protected, "a protected backup was forgotten");
+        model.backups.remove(&id);
+    });
+    Some(command.unless(backup.is_protected, "is protected"))
+}
+
+fn toggle_protection(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (id, backup) = chooser.backup()?;
+    let line = format!("backup {} {id}", if backup.is_protected { "unprotect" } else { "protect" });
+    let changed = Backup { is_protected: !backup.is_protected, ..backup };
+    Some(Command::new(line, move |model| drop(model.backups.insert(id, changed))))
+}
+
+fn grow(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.any_instance()?;
+    let index = chooser.rng.usize(..instance.disks.len());
+    Some(Command::new(format!("instance grow-disk {name} {index} 4M"), |_| {}).commuting())
+}
+
+/// An idle guest would not answer a hotplug.
+fn add_disk(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, _) =
+        chooser.instance(|instance| !instance.is_running && instance.disks.len() < 3)?;
+    let line = format!("instance modify --disk add:size=8M {name}");
+    Some(Command::new(line, move |model| model.instance(&name).disks.push(Disk::new())))
+}
+
+fn convert(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.any_instance()?;
+    let others = chooser.site.templates().iter().filter(|other| **other != instance.template);
+    let template = *chooser.pick(others)?;
+    let secondary = if template == "drbd" { "-I hail" } else { "" };
+    let line = format!("instance modify -f -t {template} {secondary} {name}");
+    let involves_drbd = [template, instance.template].contains(&"drbd");
+    let command = Command::new(line, move |model| model.instance(&name).template = template)
+        .unless(involves_drbd && !instance.snapshots.is_empty(), "would lose snapshots")
+        .unless(involves_drbd && instance.is_running, "change its disk template");
+    Some(Command { commutes: !involves_drbd, is_live: instance.is_running, ..command })
+}
+
+fn relocate(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.any_instance()?;
+    let node = chooser.nodes("any");
+    let target = if instance.template == "drbd" { String::new() } else { format!("-n {node}") };
+    let verb = match (instance.has_local_disks(), instance.is_running && chooser.rng.bool()) {
+        (true, true) => "move --live",
+        (true, false) => "move --shutdown-timeout 0",
+        (false, true) => "migrate",
+        (false, false) => "failover --shutdown-timeout 0",
+    };
+    let command = Command::new(format!("instance {verb} -f {target} {name}"), |_| {})
+        .unless(true, "already on the node")
+        .unless(true, "its primary");
+    Some(Command { is_live: !verb.contains("timeout"), ..command.commuting() })
+}
+
+fn rename(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (old, _) = chooser.instance(|instance| !instance.is_running)?;
+    let new = chooser.free_name()?;
+    Some(Command::new(format!("instance rename {old} {new}"), move |model| {
+        let instance = model.instances.remove(&old).expect("it was chosen");
+        model.instances.insert(new, instance);
+    }))
+}
+
+fn capture(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.instance(|instance| !instance.is_running)?;
+    let image = format!("image{}", chooser.rng.u32(..));
+    let disk = instance.disks[0].clone();
+    let line = format!("image capture {name} {image}");
+    Some(Command::new(line, move |model| drop(model.images.insert(image, disk))))
+}
+
+fn remove_image(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let image = chooser.pick(chooser.model.images.keys())?.clone();
+    let line = format!("image remove -f {image}");
+    Some(Command::new(line, move |model| drop(model.images.remove(&image))))
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is an `Action`")]
+pub(super) fn toggle_iso(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let has_iso = chooser.model.has_iso;
+    let line = if has_iso {
+        "image remove -f netinst".to_owned()
+    } else {
+        format!("image add --name netinst {}/netinst.iso", chooser.site.shared_dir())
+    };
+    Some(Command::new(line, move |model| model.has_iso = !has_iso).unless(has_iso, "drive"))
+}
+
+fn eject(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, _) = chooser.instance(|instance| !instance.is_running)?;
+    Some(Command::new(format!("instance modify --cdrom eject {name}"), |_| {}))
+}
+
+pub(super) fn toggle_network(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, subnet) = chooser.pick(NETWORKS)?;
+    let command = if chooser.model.networks.contains(name) {
+        let is_used =
+            chooser.model.instances.values().any(|instance| instance.network == Some(name));
+        let line = format!("network disconnect {name} && gantry network remove {name}");
+        Command::new(line, move |model| _ = model.networks.remove(name)).unless(is_used, "instance")
+    } else {
+        let line = format!(
+            "network add --network {subnet} {name} && \
+             gantry network connect --no-conflicts-check -N mode=bridged,link=br9 {name}"
+        );
+        Command::new(line, move |model| _ = model.networks.insert(name))
+    };
+    Some(Command { is_job: false, ..command })
+}
+
+fn toggle_project(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.any_instance()?;
+    let joins = !instance.is_in_project;
+    let line = format!("instance modify --project {} {name}", if joins { "shop" } else { "none" });
+    let effect = move |model: &mut Model| model.instance(&name).is_in_project = joins;
+    Some(Command::new(line, effect).unless(joins, QUOTA))
+}
+
+fn set_quota(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let kind = chooser.pick(["instances", "snapshots"])?;
+    let limit = chooser.pick(["1", "2", "none"])?;
+    let line = format!("project modify --max-{kind} {limit} shop");
+    Some(Command { is_job: false, ..Command::new(line, |_| {}) })
+}

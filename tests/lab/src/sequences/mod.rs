@@ -1,0 +1,78 @@
+//! Runs random sequences of what operators do, and compares the cluster with a model.
+//!
+//! A step is a seed. It chooses an [action](actions) and its objects among those that exist, so a
+//! sequence stays valid when steps are left out, and a failure can be shrunk to a few commands.
+//! The guests are idle. The test writes to their disks instead, while they are stopped.
+
+mod actions;
+mod checks;
+mod model;
+mod node_actions;
+mod opcodes;
+mod run;
+mod shrink;
+
+use std::fmt::Write as _;
+
+pub use self::opcodes::is_known_opcode;
+use self::run::Run;
+use crate::{Shell, number_from_env};
+
+/// A new cluster of three nodes with KVM. Node 1 is the only master candidate.
+pub trait Site {
+    /// A shell on a node, numbered from 1. On node 1, `gantry` reaches the cluster.
+    fn shell(&self, node: usize) -> &Shell;
+
+    /// The full name of a node.
+    fn node_name(&self, node: usize) -> String;
+
+    /// The enabled disk templates.
+    fn templates(&self) -> &'static [&'static str];
+
+    /// A directory that all nodes share, and from which they accept images.
+    fn shared_dir(&self) -> String;
+
+    /// Kills the daemon of a node, and starts it again.
+    fn crash_daemon(&mut self, node: usize);
+
+    /// Ends the daemon and the guests of a node.
+    fn power_off(&mut self, node: usize);
+
+    /// Starts a node again after [`Site::power_off`].
+    fn power_on(&mut self, node: usize);
+
+    /// The files and volumes of disks and snapshots on all nodes.
+    fn list_storage(&self) -> Vec<String>;
+}
+
+/// Runs the sequences that `SEED`, `ROUNDS` and `STEPS` describe, each on a new site. By default
+/// that is one sequence of `n_steps` steps from `seed`. `SHRINK` limits the runs that shrink a
+/// failure.
+///
+/// # Panics
+/// If the cluster differs from the model. The message lists the commands that lead there.
+pub fn check_sequences<S: Site>(new_site: impl Fn() -> S, seed: u64, n_steps: u64) {
+    let first = number_from_env("SEED", seed);
+    for seed in first..first + number_from_env("ROUNDS", 1) {
+        println!("== sequence with seed {seed}");
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let steps: Vec<u64> = (0..number_from_env("STEPS", n_steps)).map(|_| rng.u64(..)).collect();
+        let run = |steps: &[u64]| Run::check(&mut new_site(), steps);
+        let Err(failure) = run(&steps) else { continue };
+        let failure = shrink::shrink(&steps, failure, number_from_env("SHRINK", 0), run);
+        let mut text = format!("the sequence with SEED={seed} has failed:\n");
+        for command in &failure.commands {
+            writeln!(text, "    {command}").expect("a string takes it");
+        }
+        panic!("{text}{}\nSHRINK=50 looks for a shorter sequence.", failure.problem);
+    }
+}
+
+/// A sequence after which the cluster differed from the model.
+#[derive(Debug)]
+struct Failure {
+    /// How many of the steps were begun.
+    n_steps: usize,
+    commands: Vec<String>,
+    problem: String,
+}

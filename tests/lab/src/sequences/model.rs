@@ -1,0 +1,55 @@
+//! What the cluster should contain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The words on a disk, by their offset. Each begins a sector, and all other bytes are zero.
+pub(super) type Disk = BTreeMap<u64, String>;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Instance {
+    pub(super) template: &'static str,
+    pub(super) disks: Vec<Disk>,
+    pub(super) snapshots: BTreeMap<String, Vec<Disk>>,
+    pub(super) network: Option<&'static str>,
+    pub(super) is_running: bool,
+    pub(super) is_in_project: bool,
+}
+
+impl Instance {
+    pub(super) fn has_local_disks(&self) -> bool {
+        matches!(self.template, "file" | "thin")
+    }
+
+    /// A stopped copy with this template and content.
+    pub(super) fn copy(&self, template: &'static str, disks: Vec<Disk>) -> Self {
+        Self { template, disks, snapshots: BTreeMap::new(), is_running: false, ..self.clone() }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Backup {
+    /// The name that its instance had.
+    pub(super) owner: String,
+    pub(super) instance: Instance,
+    pub(super) is_protected: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    pub(super) instances: BTreeMap<String, Instance>,
+    /// By their ID.
+    pub(super) backups: BTreeMap<String, Backup>,
+    /// A backup whose ID is not known yet.
+    pub(super) new_backups: Vec<Backup>,
+    /// Whether a prune may have removed backups since the last comparison.
+    pub(super) was_pruned: bool,
+    pub(super) images: BTreeMap<String, Disk>,
+    pub(super) has_iso: bool,
+    pub(super) networks: BTreeSet<&'static str>,
+}
+
+impl Model {
+    pub(super) fn instance(&mut self, name: &str) -> &mut Instance {
+        self.instances.get_mut(name).expect("the command has named one that exists")
+    }
+}
