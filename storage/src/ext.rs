@@ -251,6 +251,10 @@ impl Scripts<'_> {
     async fn create(&self) -> Result<(), StorageError> {
         if self.has(Marker::Claimed).await? {
             if self.find().await?.is_some() {
+                // Another disk may have made it since the earlier attempt was interrupted.
+                if self.has(Marker::NotCreated).await? && self.is_found_by_other_disks().await? {
+                    return Err(StorageError::VolumeExists { provider: self.provider.to_owned() });
+                }
                 return self.clear(Marker::NotCreated).await;
             }
             self.set(Marker::NotCreated).await?;
@@ -273,9 +277,25 @@ impl Scripts<'_> {
         Ok(self.has(Marker::Claimed).await? && !self.has(Marker::NotCreated).await?)
     }
 
+    /// Whether the provider ignores the disk's unique name, so that a disk with the same label and
+    /// parameters would get the same volume.
+    async fn is_found_by_other_disks(&self) -> Result<bool, StorageError> {
+        let unused = uuid::Uuid::from_u128(!self.disk.uuid.0.as_u128());
+        let name = format!("{unused}.ext.disk{}", self.disk.index);
+        let ids = [("VOL_NAME", name), ("VOL_UUID", unused.to_string())];
+        Ok(self.try_attach_with(&ids).await?.is_some())
+    }
+
     /// Runs the `attach` script. Returns `None` if the provider refuses to attach the volume.
     async fn try_attach(&self) -> Result<Option<AttachOutput>, StorageError> {
-        let stdout = match self.run("attach", &[]).await {
+        self.try_attach_with(&[]).await
+    }
+
+    async fn try_attach_with(
+        &self,
+        variables: &[(&str, String)],
+    ) -> Result<Option<AttachOutput>, StorageError> {
+        let stdout = match self.run("attach", variables).await {
             Err(StorageError::Tool { source, .. })
                 if matches!(*source, CommandError::Failed { .. }) =>
             {

@@ -118,6 +118,36 @@ async fn undoing_a_creation_that_never_arrived_keeps_the_volume_of_another_disk(
     assert!(dir.path().join("root").exists());
 }
 
+/// Leaves the markers of a daemon that has died while the script `create` was due or running.
+fn interrupt_creation(dir: &TempDir, disk: &Volume) {
+    for marker in ["claimed", "not-created"] {
+        std::fs::write(dir.path().join(format!("markers/{}.{marker}", disk.uuid)), "")
+            .expect("written");
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_creation_neither_takes_nor_removes_a_volume_that_may_be_foreign() {
+    let (dir, storage) = provider().await;
+    let second = new_disk(&disk_named_root(2));
+    interrupt_creation(&dir, &second.disk);
+    assert_eq!(storage.create(&second).await.unwrap_err().code(), FaultCode::AlreadyExists);
+    storage.undo_create(&second.disk).await.unwrap();
+    assert!(dir.path().join("root").exists());
+}
+
+#[tokio::test]
+async fn an_interrupted_creation_takes_the_volume_that_has_its_unique_name() {
+    let (dir, storage) = provider().await;
+    let mut disk = disk_named_root(2);
+    if let DiskLocation::Ext { label, .. } = &mut disk.location {
+        *label = None;
+    }
+    interrupt_creation(&dir, &disk);
+    std::fs::create_dir(dir.path().join("2.ext.disk0")).unwrap();
+    storage.create(&new_disk(&disk)).await.unwrap();
+}
+
 #[tokio::test]
 async fn undoing_a_creation_removes_its_volume() {
     let (dir, storage) = provider().await;
