@@ -177,7 +177,7 @@ fn a_guest_leaves_its_node_for_a_maintenance_and_comes_back() {
     let cluster = with_guest(|_| "kvm".to_owned());
     cluster.gantry(&["node", "modify", "--drained", "yes", "node3.t"]).success();
     let left = cluster.gantry(&["node", "maintain", "-f", "node2.t"]);
-    assert!(left.success().contains("node1.t live migration"), "{left}");
+    assert!(left.success().contains("moves live node1.t"), "{left}");
     assert_runs_on(&cluster, 1, 2);
     cluster.gantry(&["node", "maintain", "-f", "--revert", "node2.t"]).success();
     assert_runs_on(&cluster, 2, 1);
