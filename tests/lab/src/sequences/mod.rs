@@ -1,6 +1,6 @@
 //! Runs random sequences of what operators do, and compares the cluster with a model.
 //!
-//! A step is a seed. It chooses an [action](actions) and its objects among those that exist, so a
+//! A step is a seed. It chooses an action and its objects among those that exist, so a
 //! sequence stays valid when steps are left out, and a failure can be shrunk to a few commands.
 //! The guests are idle. The test writes to their disks instead, while they are stopped.
 
