@@ -65,7 +65,7 @@ impl Site for Machines {
 
     fn list_storage(&self) -> Vec<String> {
         let list = "lvs --noheadings -o name -S 'name != thin' xenvg; \
-                    find /var/lib/gantry/file-storage -mindepth 2 -type f";
+                    find /var/lib/gantry -path '*/file-storage/*/*' -type f";
         let outputs = self.0.iter().map(|machine| machine.run(list));
         outputs
             .flat_map(|output| output.text().lines().map(str::to_owned).collect::<Vec<_>>())
