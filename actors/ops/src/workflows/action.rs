@@ -11,7 +11,7 @@ use gantry_model::names::SecretName;
 use gantry_model::opcodes::JobStatus;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_model::verify::VerifyReport;
-use gantry_model::workflows::{WorkflowEvent, WorkflowRecord};
+use gantry_model::workflows::{AbortMode, WorkflowEvent, WorkflowRecord};
 use uuid::Uuid;
 
 /// How long to wait if only a change of the record can help. Such a change ends the wait early, so
@@ -99,6 +99,11 @@ impl Action {
             return Some(wait);
         }
         Some(Self::announce(record, format!("Waiting for job {} to end", job.id), wait))
+    }
+
+    /// Like [`Self::wait_for_jobs`], but a forced abort does not wait.
+    pub(super) fn wait_for_jobs_unless_forced(record: &WorkflowRecord) -> Option<Self> {
+        Self::wait_for_jobs(record).filter(|_| record.abort != Some(AbortMode::Forced))
     }
 }
 

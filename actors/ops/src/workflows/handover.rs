@@ -9,7 +9,7 @@ use gantry_model::config::adoption::GuestOwner;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceHandOver, Operation};
 use gantry_model::workflows::{
-    AbortMode, HandoverProgress, WorkflowJob, WorkflowProblem, WorkflowProgress, WorkflowRecord,
+    HandoverProgress, WorkflowJob, WorkflowProblem, WorkflowProgress, WorkflowRecord,
 };
 
 use super::action::{Action, POLL_INTERVAL, StepInput};
@@ -21,9 +21,7 @@ pub(super) fn step(
     progress: &HandoverProgress,
     input: &StepInput,
 ) -> Action {
-    if record.abort != Some(AbortMode::Forced)
-        && let Some(wait) = Action::wait_for_jobs(record)
-    {
+    if let Some(wait) = Action::wait_for_jobs_unless_forced(record) {
         return wait;
     }
     let mut step = WorkflowStep::default();

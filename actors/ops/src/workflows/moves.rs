@@ -11,7 +11,7 @@ use gantry_model::opcodes::{NodeSetParams, OobCommand, OpCode, OpRequest, TagsSe
 use gantry_model::tags::TagObject;
 use gantry_model::units::Timestamp;
 use gantry_model::workflows::{
-    AbortMode, MovePlan, MoveProgress, MoveStage, PlannedMove, WorkflowProblem, WorkflowProgress,
+    MovePlan, MoveProgress, MoveStage, PlannedMove, WorkflowProblem, WorkflowProgress,
     WorkflowRecord,
 };
 use gantry_placement::tags::STANDBY_AUTO;
@@ -46,9 +46,7 @@ pub(super) fn step(
     input: &StepInput,
 ) -> Action {
     let moves = Moves { record, plan, progress, input };
-    if record.abort != Some(AbortMode::Forced)
-        && let Some(wait) = Action::wait_for_jobs(record)
-    {
+    if let Some(wait) = Action::wait_for_jobs_unless_forced(record) {
         return wait;
     }
     if record.abort.is_some() {

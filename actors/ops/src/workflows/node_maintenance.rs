@@ -11,8 +11,8 @@ use gantry_model::names::join_names;
 use gantry_model::opcodes::NodeSetParams;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_model::workflows::{
-    AbortMode, Departure, DisplacedGuest, MaintenanceDirection, NodeMaintenanceProgress,
-    NodeMaintenanceSpec, PlannedDeparture, WorkflowProblem, WorkflowProgress, WorkflowRecord,
+    Departure, DisplacedGuest, MaintenanceDirection, NodeMaintenanceProgress, NodeMaintenanceSpec,
+    PlannedDeparture, WorkflowProblem, WorkflowProgress, WorkflowRecord,
 };
 
 use super::action::{Action, POLL_INTERVAL, StepInput, StepRequest};
@@ -92,9 +92,7 @@ pub(super) fn step(
     progress: NodeMaintenanceProgress,
     input: &StepInput,
 ) -> Action {
-    if record.abort != Some(AbortMode::Forced)
-        && let Some(wait) = Action::wait_for_jobs(record)
-    {
+    if let Some(wait) = Action::wait_for_jobs_unless_forced(record) {
         return wait;
     }
     let mut step = WorkflowStep::default();

@@ -16,7 +16,7 @@ use gantry_model::opcodes::{
 use gantry_model::query::nice_key;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_model::workflows::{
-    AbortMode, PowerDirection, PowerPreview, PowerProgress, PowerSpec, PowerStage, WorkflowProblem,
+    PowerDirection, PowerPreview, PowerProgress, PowerSpec, PowerStage, WorkflowProblem,
     WorkflowProgress, WorkflowRecord, WorkflowStatus,
 };
 
@@ -54,9 +54,7 @@ pub(super) fn step(
     progress: &PowerProgress,
     input: &StepInput,
 ) -> Action {
-    if record.abort != Some(AbortMode::Forced)
-        && let Some(wait) = Action::wait_for_jobs(record)
-    {
+    if let Some(wait) = Action::wait_for_jobs_unless_forced(record) {
         return wait;
     }
     let progress = progress.clone();
