@@ -1,9 +1,11 @@
-//! Steps that copy a disk to another node.
+//! Steps that copy a disk, to another node or within one.
 
 use gantry_model::config::{Node, Volume};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::rpc::calls::{DiskFetch, DiskOffer, DiskVersion, TargetContent};
+use gantry_model::rpc::calls::{
+    CloneAction, DiskClone, DiskFetch, DiskOffer, DiskVersion, TargetContent,
+};
 use gantry_model::units::{MiB, Millis};
 
 use crate::steps::wipe::split_into_chunks;
@@ -31,6 +33,47 @@ pub(crate) fn with_retries(step: &Step, reopen: &Step, done: &[StepRecord]) -> V
 
 fn wait_step() -> Step {
     Step::new("wait before the next attempt", StepAction::Wait { duration: RETRY_DELAY })
+}
+
+/// A copy of the volume `from` to the volume `to`, which the same node can reach.
+pub(crate) struct LocalCopy {
+    pub(crate) node: NodeUuid,
+    pub(crate) from: Volume,
+    pub(crate) version: DiskVersion,
+    pub(crate) to: Volume,
+    /// What `to` holds.
+    pub(crate) content: TargetContent,
+}
+
+impl LocalCopy {
+    /// Returns a step for each chunk, given as its offset and size. The caller closes the source
+    /// afterwards.
+    pub(crate) fn steps(&self, chunks: impl Iterator<Item = (MiB, MiB)>) -> Vec<Step> {
+        let index = self.to.index;
+        let mut steps = Vec::new();
+        for (offset, size) in chunks {
+            let copy = DiskClone {
+                disk: self.to.clone(),
+                from: self.from.clone(),
+                version: self.version,
+                action: CloneAction::Copy { offset, size, target: self.content },
+            };
+            let name = format!("copy disk {index} from offset {offset}");
+            let mut step = Step::new(name, StepAction::call(self.node, copy));
+            if offset == MiB(0) {
+                let message = format!("* copying disk {index}");
+                step = step.undone_by(self.close_action()).with_message(message);
+            }
+            steps.push(step);
+        }
+        steps
+    }
+
+    /// Closes the snapshot, if one was read.
+    pub(crate) fn close_action(&self) -> StepAction {
+        let close = DiskOffer { disk: self.from.clone(), version: self.version, to: None };
+        StepAction::call(self.node, close)
+    }
 }
 
 /// A copy of the volume `from` on node `source` to the volume `to` on node `target`.

@@ -8,13 +8,11 @@ use gantry_model::config::{Disk, Instance, Node, Snapshot, SnapshotState};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::rpc::calls::{
-    CloneAction, DiskClone, DiskOffer, DiskVersion, InstanceSnapshot, SnapshotAction, TargetContent,
-};
+use gantry_model::rpc::calls::{DiskVersion, InstanceSnapshot, SnapshotAction, TargetContent};
 use gantry_model::units::MiB;
 
 use crate::steps::disk_sizes::initial_content;
-use crate::steps::transfer::Transfer;
+use crate::steps::transfer::{LocalCopy, Transfer};
 use crate::steps::wipe::split_into_chunks;
 use crate::wrong_state;
 
@@ -133,21 +131,9 @@ impl SnapshotCopy<'_> {
         }
 
         let index = to.index;
-        let close = DiskOffer { disk: from.clone(), version, to: None };
-        let close = StepAction::call(source.uuid, close);
-        let mut steps = Vec::new();
-        for (offset, size) in chunks {
-            let action = CloneAction::Copy { offset, size, target: content };
-            let copy = DiskClone { disk: to.clone(), from: from.clone(), version, action };
-            let name = format!("copy disk {index} from offset {offset}");
-            let mut step = Step::new(name, StepAction::call(source.uuid, copy));
-            if offset == MiB(0) {
-                step =
-                    step.undone_by(close.clone()).with_message(format!("* copying disk {index}"));
-            }
-            steps.push(step);
-        }
-        steps.push(Step::new(format!("release disk {index}"), close));
+        let copy = LocalCopy { node: source.uuid, from, version, to, content };
+        let mut steps = copy.steps(chunks.into_iter());
+        steps.push(Step::new(format!("release disk {index}"), copy.close_action()));
         steps
     }
 

@@ -22,7 +22,7 @@ use crate::steps::activation::activation_steps;
 use crate::steps::disk_sizes::{allocated_disk, initial_content, reads_as_zeros};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
-use crate::steps::transfer::Transfer;
+use crate::steps::transfer::{LocalCopy, Transfer};
 use crate::steps::wipe::{split_into_chunks, wipe_chunks_steps};
 use crate::wrong_state;
 
@@ -272,33 +272,30 @@ impl Filling {
         let node = clone.primary;
         let index = disk.index;
         let version = self.version();
-        let call = |action| {
-            let disk = clone.volume(disk, node);
-            StepAction::call(node, DiskClone { disk, from: from.clone(), version, action })
-        };
         let template = disk.template();
         let mut steps = Vec::new();
         if template == from.template()
             && template.has_snapshots()
             && version != DiskVersion::Captured
         {
-            let share = call(CloneAction::Share { owner: clone.name.clone() });
+            let action = CloneAction::Share { owner: clone.name.clone() };
+            let share =
+                DiskClone { disk: clone.volume(disk, node), from: from.clone(), version, action };
+            let share = StepAction::call(node, share);
             let step = Step::new(format!("share the blocks of disk {index}"), share);
             steps.push(step.with_message(format!("* cloning disk {index}")));
             if is_shared(disk, done) {
                 return steps;
             }
         }
-        let target = initial_content(disk, done);
-        for (offset, size) in split_into_chunks(MiB(0), disk.size) {
-            let name = format!("copy disk {index} from offset {offset}");
-            let mut step = Step::new(name, call(CloneAction::Copy { offset, size, target }));
-            if offset == MiB(0) {
-                let message = format!("* copying disk {index}");
-                step = step.undone_by(self.close_action(from)).with_message(message);
-            }
-            steps.push(step);
-        }
+        let copy = LocalCopy {
+            node,
+            from: from.clone(),
+            version,
+            to: clone.volume(disk, node),
+            content: initial_content(disk, done),
+        };
+        steps.extend(copy.steps(split_into_chunks(MiB(0), disk.size)));
         steps
     }
 }
