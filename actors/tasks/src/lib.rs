@@ -1,6 +1,6 @@
 //! Background tasks whose panics do not go unnoticed.
 //!
-//! A task from `tokio::spawn` that panics just ends, and the daemon would go on without it. So
+//! A task from `tokio::spawn` that panics just ends, and the daemon keeps running without it. So
 //! clippy refuses that function, and each task says what it is:
 //!
 //! | the task | use |
@@ -71,8 +71,8 @@ where
     spawn_once(restart_after_panic(name, start))
 }
 
-/// Spawns work on the current runtime whose panic harms nothing else, or reaches whoever awaits the
-/// handle.
+/// Spawns a task on the current runtime. Use it only if a panic is harmless, or if the caller
+/// awaits the handle and so notices it.
 ///
 /// # Panics
 /// Outside of a tokio runtime.

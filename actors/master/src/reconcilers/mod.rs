@@ -68,7 +68,7 @@ struct Term<'a> {
 }
 
 impl Term<'_> {
-    /// After a panic, a new reconciler continues from the log, as that of the next master would.
+    /// After a panic, a new reconciler continues from the log, as after a change of the master.
     fn start<R: Reconciler>(
         &self,
         name: &'static str,

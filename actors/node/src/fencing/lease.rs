@@ -1,7 +1,7 @@
 //! The task that renews the lease and feeds the watchdog.
 //!
 //! It is not an actor, because a restart could reorder its operations on the device. If it panics,
-//! the next ping of the master starts another one.
+//! its supervisor starts it again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,10 +30,12 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks for a lease and renews it until it is released, unless that is already happening.
 pub(crate) fn start_renewals(system: &System, env: &Arc<NodeEnv>) {
     let Ok(turn) = Arc::clone(&env.fencing.renewing).try_lock_owned() else { return };
-    let (own_system, env) = (system.clone(), Arc::clone(env));
+    let own_system = system.clone();
+    let env = Arc::clone(env);
     system.supervise("lease", move || {
         let _kept_across_restarts = &turn;
-        let (system, env) = (own_system.clone(), Arc::clone(&env));
+        let system = own_system.clone();
+        let env = Arc::clone(&env);
         LeaseHolder { system, env, armed_for: None, relay: None }.run()
     });
 }

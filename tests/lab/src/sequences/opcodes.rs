@@ -1,5 +1,5 @@
 //! Which opcodes the sequences use. A test fails for an opcode that is in none of these lists, so
-//! whoever adds one decides whether it needs an action.
+//! the author of a new opcode has to decide whether it needs an action.
 
 const GENERATED: &str = "\
     BACKUP_CATALOG BACKUP_CREATE BACKUP_EXPORT BACKUP_PROTECT BACKUP_PRUNE BACKUP_RESTORE_DISKS \

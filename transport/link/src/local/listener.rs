@@ -106,7 +106,9 @@ impl LocalListener {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let shared = Shared { cluster, node, boot, inbound, gate, stop: stop.clone() };
-        let (listener, shared, tracker) = (Arc::new(listener), Arc::new(shared), tasks.clone());
+        let listener = Arc::new(listener);
+        let shared = Arc::new(shared);
+        let tracker = tasks.clone();
         let accepting = gantry_tasks::restart_after_panic("local-accept", move || {
             accept_loop(Arc::clone(&listener), Arc::clone(&shared), tracker.clone())
         });

@@ -238,7 +238,8 @@ impl Hub {
     /// Starts a task that dials a peer until it is connected or no connection is needed any more.
     pub(super) fn ensure_dialing(self: &Arc<Self>, cell: &Arc<PeerCell>) {
         if cell.claim_dialing() {
-            let (hub, cell) = (self.clone(), cell.clone());
+            let hub = self.clone();
+            let cell = cell.clone();
             self.tasks.supervise("dial", move || keep_dialing(hub.clone(), cell.clone()));
         }
     }
