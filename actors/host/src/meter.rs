@@ -34,6 +34,13 @@ pub enum Meter {
     Machine,
     /// An emulator, with the taps that it has open.
     Process(u32),
+    /// An emulator whose guest has reported how much memory it uses.
+    Guest {
+        /// As in [`Self::Process`].
+        pid: u32,
+        /// See [`Counters::memory_bytes`].
+        memory_bytes: u64,
+    },
     /// A container.
     Cgroup(Cgroup),
     /// A Xen domain. The caller supplies its CPU time and memory, which only Xen knows.
@@ -54,6 +61,9 @@ impl Meter {
         match self {
             Self::Machine => read_machine_counters(),
             Self::Process(pid) => read_process_counters(*pid),
+            Self::Guest { pid, memory_bytes } => {
+                Some(Counters { memory_bytes: *memory_bytes, ..read_process_counters(*pid)? })
+            }
             Self::Cgroup(cgroup) => read_container_counters(cgroup),
             Self::Domain { id, cpu_us, memory_bytes } => Some(Counters {
                 cpu_us: *cpu_us,

@@ -157,6 +157,11 @@ impl KvmHypervisor {
         Arc::clone(slots.entry(instance).or_default())
     }
 
+    /// The instances whose guests are running or being handled.
+    pub(super) fn known_instances(&self) -> Vec<InstanceUuid> {
+        self.slots.lock().keys().copied().collect()
+    }
+
     /// Forgets the locks of guests that are neither running nor being handled.
     fn forget_idle_slots(&self) {
         let mut slots = self.slots.lock();
@@ -338,7 +343,7 @@ impl KvmHypervisor {
         let mut instances: BTreeSet<InstanceUuid> = dirs.iter().map(RunDir::instance).collect();
         // A guest whose directory is lost must not be listed as down.
         instances.extend(self.scan_processes_once().await?);
-        instances.extend(self.slots.lock().keys());
+        instances.extend(self.known_instances());
         let queries = futures_util::stream::iter(instances)
             .map(|instance| async move { (instance, self.list_one(instance).await) })
             .buffered(CONCURRENT_QUERIES_MAX);
@@ -546,6 +551,10 @@ impl Hypervisor for KvmHypervisor {
         Box::pin(async {
             self.query_default_version().await.unwrap_or_else(|error| error.to_string())
         })
+    }
+
+    fn meters(&self) -> BoxFuture<'_, Vec<(InstanceUuid, gantry_host::Meter)>> {
+        Box::pin(self.list_meters())
     }
 
     fn guests_lacking_certificates(&self) -> BoxFuture<'_, Vec<InstanceUuid>> {

@@ -4,6 +4,7 @@
 //! channel. Unknown fields, events and versions are tolerated. A line that is too long or not JSON
 //! closes the connection with an error, which every pending request receives.
 
+pub(crate) mod balloon;
 pub(crate) mod block;
 pub(crate) mod blockdev;
 mod command;

@@ -73,6 +73,29 @@ fn a_guest_on_q35_gains_and_loses_hardware() {
     lab.wait_for(r"echo $(($(date +%s) - $(grep -aoP 'time=\K\d+' */web1/*disk0)))", "^-?[0-3]$");
 }
 
+#[test]
+#[ignore = "needs the lab"]
+fn the_used_memory_is_what_the_guest_sees_also_after_a_migration() {
+    let lab = two_nodes();
+    let guest = Guest::boot(&lab, "machine_version=q35", "-n a");
+    lab.run(
+        "mkdir gateway; echo lab secret read >gateway/users
+         setsid -f gantry gateway run --directory gateway --listen 127.0.0.1:5080 --no-tls \
+           >gateway.log 2>&1",
+    );
+    let wait_for_same_figure = |node: &str| {
+        let script = format!(
+            "busybox wget -qO- http://lab:secret@127.0.0.1:5080/metrics | awk \
+             '/^gantry_guest_memory_used_bytes.*node=\"{node}/ {{ print int($2 / 2^20) - {} }}'",
+            guest.number("used")
+        );
+        lab.wait_for(&script, "^-?[0-4]$");
+    };
+    wait_for_same_figure("a");
+    guest.migrate("b", "");
+    wait_for_same_figure("b");
+}
+
 fn write_iso(lab: &Sandbox, text: &str) {
     lab.run(&format!("printf {text} >{text}.iso; truncate -s 1M {text}.iso"));
     lab.run(&format!("printf CD001 | dd of={text}.iso bs=1 seek=32769 conv=notrunc"));

@@ -17,5 +17,6 @@ pub(crate) mod start;
 pub(crate) mod stop;
 pub(crate) mod taps;
 pub(crate) mod tpm;
+mod usage;
 pub(crate) mod vcpus;
 pub(crate) mod watch;

@@ -54,7 +54,10 @@ impl NodeActor {
                     let guests = guests.iter().filter_map(|guest| {
                         let meter =
                             meters.remove(&guest.instance).or(guest.pid.map(Meter::Process));
-                        Some((guest.instance, (guest.name.clone(), meter?.read()?)))
+                        let mut counters = meter?.read()?;
+                        // An emulator's process also has memory that is not the guest's.
+                        counters.memory_bytes = counters.memory_bytes.min(guest.memory.bytes());
+                        Some((guest.instance, (guest.name.clone(), counters)))
                     });
                     (Meter::Machine.read(), guests.collect())
                 };
