@@ -116,6 +116,18 @@ fn an_import_restores_both_addresses() {
 }
 
 #[test]
+fn an_imported_copy_gets_another_address_if_its_own_was_reserved_since() {
+    let mut fixture = with_network(Fixture::new());
+    fixture.run(with_nics(create(), json!([pool_nic()])));
+    fixture.seed = 8;
+    fixture.run(export(json!({ "remove_instance": true })));
+    fixture.run(modify_network(json!({ "add_reserved_ips": ["10.0.0.2"] })));
+    fixture.seed = 9;
+    fixture.run(import(json!({ "nics": [{ "mac": "generate" }] })));
+    assert_eq!(used(&fixture), ["10.0.0.3"]);
+}
+
+#[test]
 fn a_guest_gets_the_options_and_an_outside_gateway_of_its_network() {
     let mut fixture = with_instance(dual_stack(), pool_nic());
     fixture.run(modify_network(json!({

@@ -8,7 +8,7 @@ use gantry_model::config::InstanceSettings;
 use gantry_model::config::backups::{BackupId, Repository};
 use gantry_model::config::exports::{FoundExport, HANDSHAKE_KEYS};
 use gantry_model::config::os::OsScript;
-use gantry_model::config::{Address, Disk, Node};
+use gantry_model::config::{Address, Disk, Network, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -21,6 +21,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, disks, kept_locks, live, missing};
+use crate::instance::checks::addresses::AddressRules;
 use crate::instance::checks::nics::all_addresses_lock;
 use crate::instance::settings::with_changes;
 use crate::node::listing::{QueriedNodes, find_online};
@@ -223,6 +224,15 @@ fn unmanaged_addresses(nic: &NicRequest) -> impl Iterator<Item = (NetworkUuid, A
     nic.requested_addresses().filter(move |_| is_unmanaged).map(|ip| (NO_NETWORK, Address(ip)))
 }
 
+/// Whether the new instance could have the address, in whichever node group it is placed.
+fn is_available(op: &InstanceCreate, state: &ClusterState, network: &Network, ip: Address) -> bool {
+    let conflicts_check = op.conflicts_check;
+    state.groups.keys().filter_map(|group| state.defaults_in(*group)).all(|defaults| {
+        let rules = AddressRules { state, defaults, instance: None, conflicts_check };
+        rules.check_in_network(network, ip, &[]).is_ok()
+    })
+}
+
 /// Replaces the MAC and IP addresses of the export that are already in use. Returns lines for the
 /// job log.
 ///
@@ -255,16 +265,15 @@ fn replace_used_addresses(
         }
         let network =
             state.networks.values().find(|network| Some(&network.name) == nic.requested_network());
-        let used = network.and_then(|network| state.addresses.get(&network.uuid));
         for (choice, requested) in [(&mut nic.ip, requested.ip), (&mut nic.ip6, requested.ip6)] {
             if let Some(IpChoice::Address(ip)) = *choice
                 && requested.is_none()
-                && used.is_some_and(|used| used.contains_key(&Address(ip)))
+                && network.is_some_and(|network| !is_available(op, state, network, Address(ip)))
             {
                 *choice = Some(IpChoice::Pool);
                 lines.push(format!(
                     " - INFO: Interface {index} gets another address of its network, because {ip} \
-                     is in use"
+                     is not available"
                 ));
             }
         }
