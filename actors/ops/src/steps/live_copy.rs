@@ -2,10 +2,17 @@
 
 use gantry_model::config::Instance;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
+use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{CopyDestination, CopyStage, InstanceCopyDisks};
 use gantry_model::units::Millis;
 
 use crate::steps::progress::next_report_delay;
+
+/// Whether the instance's hypervisor can copy the disks of a running guest, and pause it until its
+/// writes have reached them.
+pub(crate) fn is_supported(instance: &Instance) -> bool {
+    instance.hypervisor() == HypervisorKind::Kvm
+}
 
 /// An instance with the disks that its guest uses (`old`) and with their copies (`new`).
 #[derive(Clone, Copy)]

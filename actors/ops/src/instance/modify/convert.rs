@@ -12,7 +12,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
-use gantry_model::params::{HvParams, HypervisorKind};
+use gantry_model::params::HvParams;
 use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
@@ -25,6 +25,7 @@ use crate::steps::allocator::check_iallocator;
 use crate::steps::disk_sizes::size_of_copy;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
+use crate::steps::live_copy;
 use crate::steps::mirror::{Replicas, check_usable, discard_step};
 use crate::steps::wipe::wipe_chunks_steps;
 use crate::steps::{disk_sizes, guest, links, replica_checks};
@@ -59,7 +60,7 @@ fn is_in_place(old: &Instance, new: DiskTemplate) -> bool {
 fn is_live(plan: &Plan, new: DiskTemplate) -> bool {
     let keeps_device =
         plan.old.disk_template.features().live_conversion && new.features().live_conversion;
-    let can_copy = plan.old.hypervisor() == HypervisorKind::Kvm && keeps_device;
+    let can_copy = live_copy::is_supported(&plan.old) && keeps_device;
     plan.is_running && plan.old.admin_state == AdminState::Up && can_copy
 }
 

@@ -15,7 +15,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use super::SnapshotPlan;
 use crate::steps::disk_damage::check_intact;
 use crate::steps::growth::check_finished;
-use crate::steps::guest;
+use crate::steps::{guest, live_copy};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, wrong_input, wrong_state};
 
 /// Returns the default name `snapN`, where N is one more than the highest number in use. A name is
@@ -76,7 +76,14 @@ impl LogicalUnit for InstanceTakeSnapshot {
         }
         check_finished(instance)?;
         check_intact(instance)?;
-        guest::reported_guest(facts, instance, guest::primary(state, instance)?)?;
+        let report = guest::reported_guest(facts, instance, guest::primary(state, instance)?)?;
+        let is_running = report.is_some_and(|report| !report.state.has_ended());
+        if is_running && !live_copy::is_supported(instance) {
+            return Err(wrong_state(format!(
+                "instance {owner} is running, and only KVM can hold a guest for a snapshot; shut \
+                 it down first"
+            )));
+        }
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let snapshot = Snapshot {
             uuid: SnapshotUuid(guest::derive_uuid(facts, "snapshot", 0)),

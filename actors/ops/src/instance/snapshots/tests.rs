@@ -10,7 +10,7 @@ use gantry_model::units::Timestamp;
 use serde_json::json;
 
 use crate::fixture::{Fixture, all_steps, completed_record};
-use crate::samples::disks::{convert, snapshot_op, with_snapshot, with_stopped};
+use crate::samples::disks::{convert, move_live, snapshot_op, with_snapshot, with_stopped};
 use crate::samples::model::{modify, op};
 use crate::samples::{shutdown, startup};
 
@@ -202,5 +202,14 @@ fn a_scheduled_snapshot_is_taken_only_while_the_schedule_is_active() {
     for (mut fixture, n_snapshots) in [(with_schedule(), 3), (stopped, 2), (ended, 2)] {
         fixture.run(scheduled_op("TAKE", "due"));
         assert_eq!(names(&fixture).len(), n_snapshots);
+    }
+}
+
+#[test]
+fn what_needs_kvm_is_refused_for_another_running_guest_before_anything_happens() {
+    let mut fixture = with_snapshot();
+    fixture.run(startup());
+    for op in [snapshot_op("TAKE", "new"), move_live()] {
+        assert!(error_message(&fixture, op).contains("only KVM"));
     }
 }

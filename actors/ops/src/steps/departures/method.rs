@@ -6,7 +6,6 @@ use gantry_engine::state::{ClusterState, is_busy};
 use gantry_model::config::Instance;
 use gantry_model::config::disks::{DiskKind, Reach};
 use gantry_model::ids::NodeUuid;
-use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::facts::{Facts, TypedQuery};
 use gantry_model::rpc::report::{GuestReport, NodeInfo};
 use gantry_model::tasks::TaskKind;
@@ -14,6 +13,7 @@ use gantry_model::workflows::{MoveMethod, StopPolicy};
 
 use crate::instance::snapshots::copy::{self, SnapshotObstacle};
 use crate::steps::guest;
+use crate::steps::live_copy;
 
 /// What the nodes have said about themselves and their guests.
 #[derive(Clone, Copy)]
@@ -155,7 +155,7 @@ fn find_live_obstacle(
 ) -> Option<Obstacle> {
     let copies_data =
         has_local_disks(instance) && instance.disk_template.rules().kind != DiskKind::Fake;
-    if copies_data && instance.hypervisor() != HypervisorKind::Kvm {
+    if copies_data && !live_copy::is_supported(instance) {
         return Some(Obstacle::NoLiveCopy);
     }
     reports.blocker(state, instance).map(Obstacle::from)

@@ -6,7 +6,6 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::{NodeUuid, SnapshotUuid};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::InstanceClone;
-use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{
     CloneAction, DiskClone, DiskOffer, DiskVersion, InstanceCapture, SnapshotAction,
 };
@@ -21,6 +20,7 @@ use crate::instance::snapshots::SnapshotPlan;
 use crate::steps::activation::activation_steps;
 use crate::steps::disk_sizes::{allocated_disk, initial_content, reads_as_zeros};
 use crate::steps::guest;
+use crate::steps::live_copy;
 use crate::steps::mirror::Replicas;
 use crate::steps::transfer::{LocalCopy, Transfer};
 use crate::steps::wipe::{split_into_chunks, wipe_chunks_steps};
@@ -98,7 +98,7 @@ fn choose_origin(
         return Ok(Origin::Disks);
     }
     let kind = source.hypervisor();
-    let can_pause = kind == HypervisorKind::Kvm;
+    let can_pause = live_copy::is_supported(source);
     if can_pause && template.has_snapshots() {
         return plan_own_snapshot(facts, original, source);
     }

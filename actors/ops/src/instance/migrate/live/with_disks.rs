@@ -19,7 +19,7 @@ use super::super::{find_migration_blocker, movable_query};
 use super::{Migration, prepare, send_memory};
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::relocation::{StepBuilder, stop_outdated_step};
-use crate::steps::{cdrom, guest};
+use crate::steps::{cdrom, guest, live_copy};
 use crate::wrong_state;
 
 /// Whether the instance's disks hold data that only its primary node has.
@@ -57,6 +57,12 @@ pub(crate) fn check(
         return Err(wrong_state(format!(
             "Can't move it live, please move it without --live: {reason}"
         )));
+    }
+    if is_needed(old) && !live_copy::is_supported(old) {
+        return Err(wrong_state(
+            "Can't move it live, please move it without --live: only KVM can copy the disks of a \
+             running guest",
+        ));
     }
     let mode = Some(MigrationMode::Live);
     let op = InstanceMigrate { mode, ignore_ipolicy, ..InstanceMigrate::new(old.name.clone()) };
