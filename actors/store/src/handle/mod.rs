@@ -3,6 +3,7 @@
 //! The master's actors propose and read through it, and the daemon passes it the requests of peers.
 //! The engine's state machine interprets the commands.
 
+mod confirmation;
 mod failpoints;
 mod levels;
 mod members;

@@ -126,6 +126,14 @@ impl SimNetwork {
         self.with_state(|state, now| state.change_role(node, role, now));
     }
 
+    /// Sets the one-way latency of all packets that are sent from now on.
+    pub fn set_latency(&self, latency: Duration) {
+        self.with_state(|state, _| {
+            state.config.latency_min = latency;
+            state.config.latency_max = latency;
+        });
+    }
+
     /// The address of a node, the same at every boot.
     #[must_use]
     pub fn addr(&self, node: NodeId) -> SocketAddr {

@@ -130,7 +130,7 @@ pub(super) struct ReplyRoute {
 }
 
 pub(super) struct NetworkState {
-    config: SimConfig,
+    pub(super) config: SimConfig,
     rng: SimRng,
     start: Instant,
     events: BTreeMap<(Instant, u64), Event>,
