@@ -43,6 +43,11 @@ impl SimCluster {
         self.environment.network.rejoin(self.machine(machine).id());
     }
 
+    /// Delays every packet by `latency`, as overloaded hosts do.
+    pub fn set_latency(&self, latency: Duration) {
+        self.environment.network.set_latency(latency);
+    }
+
     /// Pauses a daemon for three seconds, starting after `after`, from a background task.
     ///
     /// # Panics

@@ -9,6 +9,7 @@ use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{MasterTerm, NodeUuid};
+use gantry_model::lease::GRANT_AGE_MAX;
 use gantry_model::messages::{ClusterKeyReply, cluster_path};
 use gantry_model::names::SecretName;
 use gantry_model::units::Timestamp;
@@ -189,6 +190,26 @@ impl MasterContext {
                 Err(Fault::new(FaultCode::NotMaster, text))
             }
         }
+    }
+
+    /// Like [`Self::verified_state`], and fails with `NotMaster` if a later term has begun.
+    pub(crate) fn state_of_this_term(&self) -> Result<Snapshot, Fault> {
+        let state = self.verified_state()?;
+        if state.term != self.term {
+            return Err(Fault::new(FaultCode::NotMaster, "another master has taken over"));
+        }
+        Ok(state)
+    }
+
+    /// The state, after a majority has confirmed that this node is still the master.
+    ///
+    /// # Errors
+    /// `NotMaster` if no majority does so within [`GRANT_AGE_MAX`].
+    pub(crate) async fn confirmed_state(&self) -> Result<Snapshot, Fault> {
+        self.store.confirm_leadership(GRANT_AGE_MAX).await.map_err(|error| {
+            Fault::from_error(FaultCode::NotMaster, "reach a majority of the voters", &error)
+        })?;
+        self.state_of_this_term()
     }
 
     /// Runs a key operation on the disk pool.

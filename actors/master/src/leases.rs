@@ -6,10 +6,10 @@ use std::sync::Arc;
 use gantry_engine::state::{ClusterState, Command, LeaseTimers, not_known_fault};
 use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::Fault;
 use gantry_model::fencing::{FencingChange, Proof};
 use gantry_model::ids::NodeUuid;
-use gantry_model::lease::{GRANT_AGE_MAX, Lease, LeaseChange, LeaseVerdict};
+use gantry_model::lease::{Lease, LeaseChange, LeaseVerdict};
 use gantry_model::messages::RenewLease;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -73,18 +73,13 @@ pub(crate) async fn renew(
     let state = context.verified_state()?;
     let node = find_node(&state, request.node)?;
     let wanted = state.wanted_lease(node).filter(|_| context.can_keep_leases(&state));
-    match LeaseChange::for_request(node.fencing.lease, wanted, request.watchdog) {
-        Some(change) => context.change_fencing(node.uuid, FencingChange::Lease(change)).await?,
-        None => {
-            let confirmed = context.store.read_index(GRANT_AGE_MAX).await;
-            let to_fault = |error| Fault::from_error(FaultCode::NotMaster, "renew a lease", &error);
-            confirmed.map_err(to_fault)?;
+    let state = match LeaseChange::for_request(node.fencing.lease, wanted, request.watchdog) {
+        Some(change) => {
+            context.change_fencing(node.uuid, FencingChange::Lease(change)).await?;
+            context.state_of_this_term()?
         }
-    }
-    let state = context.verified_state()?;
-    if state.term != context.term {
-        return Err(Fault::new(FaultCode::NotMaster, "another master has taken over"));
-    }
+        None => context.confirmed_state().await?,
+    };
     Ok(timers.lock().verdict(request.node, &find_node(&state, request.node)?.fencing))
 }
 

@@ -129,6 +129,23 @@ fn a_node_renews_through_a_voter_if_only_the_master_is_unreachable() {
     });
 }
 
+/// From a round trip of 400 ms, no reply to a heartbeat is in time, but the master stays in office.
+#[test]
+fn voters_that_answer_late_reset_no_machine() {
+    for (primary, latency_ms) in [(REGULAR, 250), (REGULAR, 600), (VOTER, 600), (MASTER, 600)] {
+        simulate(async move {
+            let cluster = with_guest_on(13, primary).await;
+            for step_ms in (50..=latency_ms).step_by(50) {
+                cluster.set_latency(Duration::from_millis(step_ms));
+                sleep(Duration::from_secs(1)).await;
+            }
+            sleep(FAILOVER_TIMEOUT).await;
+            assert_eq!(cluster.watchdog(primary).n_resets(), 0, "{primary:?}, {latency_ms} ms");
+            assert_eq!(cluster.guest_machines().await, [primary]);
+        });
+    }
+}
+
 #[test]
 fn a_daemon_that_is_stopped_releases_its_lease_first() {
     simulate(async {
