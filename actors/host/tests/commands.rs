@@ -109,6 +109,20 @@ async fn timeout_kills_the_program_and_its_children() {
 }
 
 #[tokio::test]
+async fn a_hard_timeout_strikes_while_the_caller_is_frozen() {
+    let child = "sleep 600; : gantry-hard-timeout-test";
+    let is_gone = || find_by_arguments(&["-c", child]).expect("proc").is_empty();
+    let command = shell(&format!("/bin/sh -c '{child}' & wait")).timeout(Duration::from_secs(2));
+    let mut running = RealRunner.run(command.with_hard_timeout(true));
+    tokio::select! {
+        biased;
+        ended = &mut running => panic!("it has ended at once: {ended:?}"),
+        () = eventually("the child runs", || !is_gone()) => {}
+    }
+    eventually("the child is killed although nobody polls its command", is_gone).await;
+}
+
+#[tokio::test]
 async fn background_child_does_not_delay_the_result() {
     let command = shell("sleep 600 & echo done; echo $!").timeout(TIMEOUT);
     let text = stdout_of(command).await;

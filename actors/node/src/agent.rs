@@ -110,6 +110,7 @@ impl NodeAgent {
         let hypervisor_actors = HypervisorActors::spawn(system, &config.hypervisors, &refs);
         let hypervisor_actors = hypervisor_actors.map_err(StartError::Spawn)?;
         let env = NodeEnv::new(system, config, Arc::new(journal), hypervisor_actors);
+        fencing::watch_for_freezes(system, &env);
         crate::storage::disk_links::remove_stale_links(&env).await;
         let (readiness, ready) = watch::channel(Readiness::Adopting);
         let path = node_path(env.node);

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -44,6 +45,8 @@ struct Machines {
     unresponsive: BTreeSet<String>,
     /// The requests to the helper, in order.
     requests: Vec<String>,
+    /// How long the next request takes to reach its controller.
+    next_delay: Option<Duration>,
 }
 
 /// Why the helper fails. The text is what it writes to stderr.
@@ -79,6 +82,11 @@ impl OobManagement {
                 machines.unresponsive.remove(name)
             }
         });
+    }
+
+    /// Lets the next request to the helper take effect only after `delay`.
+    pub fn delay_next_request(&self, delay: Duration) {
+        self.with_machines(|machines| machines.next_delay = Some(delay));
     }
 
     /// Records that a machine is powered on.
@@ -121,6 +129,9 @@ impl OobManagement {
             machines.requests.push(format!("{action} {name}"));
             machines.unresponsive.contains(name)
         });
+        if let Some(delay) = self.with_machines(|machines| machines.next_delay.take()) {
+            tokio::time::sleep(delay).await;
+        }
         match action {
             _ if is_unresponsive => Err(HelperError::NoAnswer),
             "power-off" => {

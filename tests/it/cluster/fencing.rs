@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use gantry_engine::state::FENCING_SOURCE;
 use gantry_model::fencing::AbsenceKind;
-use gantry_model::opcodes::{ClusterSetParams, JobStatus, NodeSetParams};
+use gantry_model::ids::JobId;
+use gantry_model::opcodes::{ClusterSetParams, InstanceFailover, JobStatus, NodeSetParams};
 use gantry_model::query::Resource;
 use gantry_model::verify::Code;
 use gantry_node::{CrashAt, CrashSpec};
@@ -363,5 +364,88 @@ fn a_dead_node_is_fenced_although_the_masters_tasks_have_panicked() {
         let restarted = tasks.iter().filter(|task| task.restarts == 1 && !task.is_down);
         let paths: Vec<String> = restarted.map(|task| task.path.to_string()).collect();
         assert_eq!(paths, reconcilers.map(|name| format!("/tasks/{name}")));
+    });
+}
+
+/// Freezes the second daemon in the middle of the start of `web1`, and returns the job.
+async fn freeze_during_start(cluster: &SimCluster) -> JobId {
+    let client = cluster.client();
+    client.run_ok(ops::mirrored(ops::create("web1", SECOND), THIRD)).await;
+    client.run_ok(ops::shutdown("web1")).await;
+    cluster.guests().injector().set_latency(Duration::from_secs(1));
+    let job = client.submit_one(ops::startup("web1")).await;
+    wait_for_guest_on(cluster, "node2_example").await;
+    cluster.pause(SECOND);
+    assert_eq!(cluster.guest_machines().await, [], "the guest does not execute yet");
+    job
+}
+
+#[test]
+fn a_daemon_that_wakes_after_a_failover_does_not_finish_starting_the_guest() {
+    simulate(async {
+        let cluster = SimCluster::new(16, 3).await;
+        freeze_during_start(&cluster).await;
+        let client = cluster.client();
+        let offline =
+            NodeSetParams { offline: Some(true), force: true, ..ops::modify_node(SECOND) };
+        client.run_ok(offline).await;
+        client.run_ok(InstanceFailover { ignore_consistency: true, ..ops::failover("web1") }).await;
+        client.run_ok(ops::startup("web1")).await;
+        cluster.resume(SECOND);
+        for _ in 0..600 {
+            assert_eq!(cluster.guest_machines().await, [THIRD]);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+}
+
+#[test]
+fn a_daemon_that_wakes_finishes_a_start_that_its_job_still_waits_for() {
+    simulate(async {
+        let cluster = SimCluster::new(17, 3).await;
+        let job = freeze_during_start(&cluster).await;
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        cluster.resume(SECOND);
+        cluster.client().wait(job).await.expect_success();
+        assert_eq!(cluster.guest_machines().await, [SECOND]);
+        cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn a_power_off_by_a_deposed_master_cannot_hit_a_node_that_is_online_again() {
+    simulate(async {
+        let mut cluster = SimCluster::with_pool(18, 4, 3).await;
+        cluster.wait_for_raft_members(3, 0).await;
+        enable_auto_failover(&cluster, FOURTH, THIRD).await;
+        let management = cluster.oob_management().clone();
+        management.delay_next_request(Duration::from_secs(55));
+        cluster.isolate(FOURTH);
+        cluster.wait_until("the power-off begins", |_| !management.requests().is_empty()).await;
+        cluster.isolate(FIRST);
+        wait_for_guest_on(&cluster, "node3_example").await;
+
+        let client = cluster.client_at(THIRD);
+        let online = || NodeSetParams {
+            offline: Some(false),
+            powered: Some(true),
+            ..ops::modify_node(FOURTH)
+        };
+        cluster.rejoin(FOURTH);
+        cluster.restart(FOURTH).await;
+        let master = cluster.leader().expect("the others have elected one");
+        cluster
+            .wait_until("the node has found the new master", |cluster| {
+                let link = cluster.system(master).link().expect("it runs");
+                link.is_connected(cluster.node(FOURTH).into())
+            })
+            .await;
+        let refusal = client.submit_and_wait(online()).await.fault.expect("it is too early");
+        assert!(refusal.message.contains("can still take effect"), "{refusal:?}");
+        cluster.wait_until("the old power-off arrives", |cluster| cluster.is_down(FOURTH)).await;
+
+        cluster.restart(FOURTH).await;
+        tokio::time::sleep(Duration::from_secs(80)).await;
+        client.run_ok(online()).await;
     });
 }

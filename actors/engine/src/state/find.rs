@@ -11,6 +11,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::fence_agent::FenceAgent;
 use gantry_model::ids::{GroupUuid, InstanceUuid, JobAttempt, JobId, NetworkUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMember, LockName};
+use gantry_model::jobs::steps::{Direction, StepId};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::oob::PowerControl;
 use gantry_model::opcodes::OpCode;
@@ -62,6 +63,18 @@ impl ClusterState {
                 op.offline == Some(true) && op.force && op.node_name == node.name
             }
             _ => false,
+        })
+    }
+
+    /// Whether a job still waits for the result of this step, and so holds its locks for it.
+    #[must_use]
+    pub fn awaits_step(&self, step: StepId) -> bool {
+        let op = self.jobs.get(&step.job).and_then(|job| job.ops.get(step.op_idx as usize));
+        let unfinished = op.filter(|op| !op.status.is_final());
+        let record = unfinished.and_then(|op| op.steps.get(step.seq as usize));
+        record.is_some_and(|record| match step.direction {
+            Direction::Forward => record.result.is_none(),
+            Direction::Undo => record.undone.is_none(),
         })
     }
 

@@ -28,6 +28,7 @@ pub struct Command {
     timeout: Duration,
     input: Option<Input>,
     dies_with_parent: bool,
+    has_hard_timeout: bool,
 }
 
 /// The standard input of a program. `Debug` hides it, because it is how programs get passwords.
@@ -55,6 +56,7 @@ impl Command {
             timeout: TIMEOUT_DEFAULT,
             input: None,
             dies_with_parent: false,
+            has_hard_timeout: false,
         }
     }
 
@@ -120,6 +122,18 @@ impl Command {
     pub fn die_with_parent(mut self, is_on: bool) -> Self {
         self.dies_with_parent = is_on;
         self
+    }
+
+    /// Like [`Self::die_with_parent`], and another process enforces the timeout, so that the
+    /// program and its children are killed even while this process is frozen.
+    #[must_use]
+    pub fn with_hard_timeout(mut self, is_on: bool) -> Self {
+        self.has_hard_timeout = is_on;
+        self.die_with_parent(is_on)
+    }
+
+    pub(super) fn has_hard_timeout(&self) -> bool {
+        self.has_hard_timeout
     }
 
     pub(super) fn dies_with_parent(&self) -> bool {

@@ -30,6 +30,12 @@ const READ_BYTES: usize = 8192;
 /// it from a search; more only delay the start of a child that has this process's own arguments.
 const EXEC_POLLS_MAX: u32 = 5_000;
 
+/// How much later a hard timeout strikes than the ordinary one, whose error is more helpful.
+const HARD_TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+
+const SETPRIV: &str = "/usr/bin/setpriv";
+const DIE_WITH_PARENT: [&str; 2] = ["--pdeathsig", "KILL"];
+
 /// Runs external programs.
 pub trait CommandRunner: Send + Sync + 'static {
     /// Runs a program to completion. Dropping the future kills it.
@@ -149,12 +155,17 @@ fn build_os_command(command: &Command) -> Result<tokio::process::Command, Comman
         return Err(CommandError::NotAbsolute { program: command.program().to_owned() });
     }
     // Asking for the signal ourselves, between fork and exec, would need unsafe code.
-    let program =
-        if command.dies_with_parent() { Path::new("/usr/bin/setpriv") } else { command.program() };
+    let program = if command.dies_with_parent() { Path::new(SETPRIV) } else { command.program() };
     #[expect(clippy::disallowed_methods, reason = "the one place where programs are started")]
     let mut os_command = tokio::process::Command::new(program);
     if command.dies_with_parent() {
-        os_command.args(["--pdeathsig", "KILL"]).arg(command.program());
+        os_command.args(DIE_WITH_PARENT);
+        if command.has_hard_timeout() {
+            let seconds = (command.get_timeout() + HARD_TIMEOUT_MARGIN).as_secs_f64().to_string();
+            os_command.args(["/usr/bin/timeout", "--signal=KILL", &seconds, SETPRIV]);
+            os_command.args(DIE_WITH_PARENT);
+        }
+        os_command.arg(command.program());
     }
     os_command
         .args(command.arguments())

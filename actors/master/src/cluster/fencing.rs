@@ -1,10 +1,10 @@
-//! Handles the requests of nodes for leases, and their announcements of an absence.
+//! Handles the requests of nodes for leases and confirmations, and announcements of an absence.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::fencing::{Absence, AbsenceKind, FencingChange};
 use gantry_model::lease::LeaseVerdict;
-use gantry_model::messages::{AbsenceAck, AnnounceAbsence, RenewLease};
+use gantry_model::messages::{AbsenceAck, AnnounceAbsence, ConfirmStep, RenewLease};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_wire::RequestId;
 
@@ -32,6 +32,19 @@ impl Handler<RenewLease> for ClusterActor {
         }
         let renewing = leases::renew(self.context.clone(), request);
         ctx.spawn_then(renewing, |_, verdict, _| reply.send(verdict));
+    }
+}
+
+impl Handler<ConfirmStep> for ClusterActor {
+    fn handle(
+        &mut self,
+        ConfirmStep { step }: ConfirmStep,
+        reply: Reply<Result<bool, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let context = self.context.clone();
+        let confirming = async move { Ok(context.confirmed_state().await?.awaits_step(step)) };
+        ctx.spawn_then(confirming, |_, is_awaited, _| reply.send(is_awaited));
     }
 }
 

@@ -50,11 +50,11 @@ use gantry_model::levels::LevelStatus;
 use gantry_model::messages::{
     AnnounceAbsence, ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew,
     CertificateRevoke, ChangeAdoption, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
-    ConfirmMaster, ExportState, HandOver, ImportObjects, Join, LocksGranted, MasterFailover, Merge,
-    PauseWatcher, PlanJob, QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents,
-    QueryFields, QueryHealth, QueryHistory, QueryJobs, QueryRevocationList, QueryTable, QueryTrust,
-    RenewLease, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs, TokenIssue, WaitJob,
-    WaitReason, job_path,
+    ConfirmMaster, ConfirmStep, ExportState, HandOver, ImportObjects, Join, LocksGranted,
+    MasterFailover, Merge, PauseWatcher, PlanJob, QueryCertificates, QueryCluster,
+    QueryClusterInventory, QueryEvents, QueryFields, QueryHealth, QueryHistory, QueryJobs,
+    QueryRevocationList, QueryTable, QueryTrust, RenewLease, Report, ReportLocal, ReportReplicas,
+    SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
 };
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
@@ -344,6 +344,7 @@ impl Actor for ClusterActor {
             .on::<ReportLocal>()
             .on::<ReportReplicas>()
             .on::<RenewLease>()
+            .on::<ConfirmStep>()
             .on::<AnnounceAbsence>()
             .on::<ConfirmMaster>()
     }

@@ -367,6 +367,9 @@ async fn send(
     if let Err(fault) = check_fencing_is_needed(&context, &message).await {
         return CallEnd::Failed(fault);
     }
+    if let Err(fault) = confirm_power_off(&context, &message).await {
+        return CallEnd::Unknown(fault);
+    }
     let path = message.call.target().path(node);
     let timeout = message.call.timeout();
     let clock = context.system.platform().clock();
@@ -431,6 +434,16 @@ async fn check_fencing_is_needed(context: &MasterContext, message: &CallNode) ->
     }
     let text = format!("node {} answers again: it is not switched off", call.about);
     Err(Fault::new(FaultCode::WrongState, text))
+}
+
+/// Lets a majority confirm a power-off. No other call needs that: nodes refuse the calls of a
+/// deposed master, but a controller obeys anybody.
+async fn confirm_power_off(context: &MasterContext, message: &CallNode) -> Result<(), Fault> {
+    let kills_guests = matches!(&message.call, NodeCall::NodeOob(oob) if oob.action.kills_guests());
+    if !kills_guests || context.confirmed_state().await?.awaits_step(message.step) {
+        return Ok(());
+    }
+    Err(Fault::new(FaultCode::WrongState, "another attempt of the job has finished this step"))
 }
 
 /// Waits for a daemon that is shutting down; false if it does not restart.

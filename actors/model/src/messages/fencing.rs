@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::errors::Fault;
 use crate::fencing::AbsenceKind;
 use crate::ids::NodeUuid;
+use crate::jobs::steps::StepId;
 use crate::lease::{LeaseVerdict, WatchdogStatus};
 
 /// Asks whether a node is alive. The answer identifies the run of its daemon.
@@ -34,6 +35,12 @@ pub struct RelayRenewal {
     pub watchdog: WatchdogStatus,
 }
 
+/// Asks the master whether a job still waits for a step. A majority confirms the answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmStep {
+    pub step: StepId,
+}
+
 /// Tells the master that a node is about to fall silent. The node repeats it until it may go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnnounceAbsence {
@@ -58,5 +65,6 @@ super::messages! {
     PingOthers = "node.ping-others", Consensus, Vec<NodeUuid>;
     RelayRenewal = "node.relay-renewal", Peer, Result<LeaseVerdict, Fault>;
     RenewLease = "cluster.renew-lease", Peer, Result<LeaseVerdict, Fault>;
+    ConfirmStep = "cluster.confirm-step", Peer, Result<bool, Fault>;
     AnnounceAbsence = "cluster.announce-absence", Peer, Result<AbsenceAck, Fault>;
 }

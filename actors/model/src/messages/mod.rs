@@ -42,7 +42,9 @@ pub use events::{
     Author, EVENTS_MAX, Event, EventBatch, EventCursor, EventKind, QueryEvents, QueryHistory,
     TENANT_SOURCE, USER_SOURCE,
 };
-pub use fencing::{AbsenceAck, AnnounceAbsence, Ping, PingOthers, RelayRenewal, RenewLease};
+pub use fencing::{
+    AbsenceAck, AnnounceAbsence, ConfirmStep, Ping, PingOthers, RelayRenewal, RenewLease,
+};
 use gantry_wire::ActorPath;
 pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,

@@ -18,6 +18,7 @@ use super::deadline::with_deadline_handle;
 use super::flow::{CallEnd, perform};
 use super::report_wait::PendingReport;
 use crate::env::NodeEnv;
+use crate::fencing::run_while_awaited;
 
 /// The maximum number of calls that may wait at one actor. The master sends one call at a time per
 /// job, and locks keep most jobs apart, so a guest has one or two, and a node has one per running
@@ -187,6 +188,7 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         actor.on_call_started(&message);
         let deadline_handle = actor.deadline_handle();
         let env = Arc::clone(actor.env());
+        let system = ctx.system().clone();
         let outstanding = actor.outstanding_work(&message.call);
         let step = message.step;
         let call = message.call.wire_name();
@@ -196,7 +198,9 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         let work = async move {
             let guard = env.track_call();
             let performing = perform(&env, &message, &outstanding);
-            let ended = with_deadline_handle(deadline_handle, performing).await;
+            let performing = with_deadline_handle(deadline_handle, performing);
+            let ended = run_while_awaited(&system, &env, &message, performing).await;
+            let ended = ended.unwrap_or_else(CallEnd::OutcomeUnknown);
             (message, ended, guard)
         };
         ctx.spawn_then(work.instrument(span), move |actor, (message, ended, guard), ctx| {

@@ -5,6 +5,7 @@
 //! has no guest and starts none.*
 
 mod absence;
+mod freezes;
 mod lease;
 
 use std::sync::Arc;
@@ -23,6 +24,8 @@ use tokio::time::Instant;
 
 pub use self::absence::MIGRATIONS_TIMEOUT;
 pub(crate) use self::absence::announce;
+use self::freezes::FreezeDetector;
+pub(crate) use self::freezes::{run_while_awaited, watch_for_freezes};
 pub(crate) use self::lease::start_renewals;
 use crate::env::NodeEnv;
 
@@ -45,6 +48,7 @@ pub(crate) struct NodeFencing {
     /// Whether this run of the daemon has been pinged, so that its silence could get it fenced.
     is_monitored: AtomicBool,
     is_host_shutting_down: AtomicBool,
+    freezes: FreezeDetector,
 }
 
 impl NodeFencing {
@@ -56,6 +60,7 @@ impl NodeFencing {
             renewing: Arc::default(),
             is_monitored: AtomicBool::new(false),
             is_host_shutting_down: AtomicBool::new(false),
+            freezes: FreezeDetector::new(),
         }
     }
 

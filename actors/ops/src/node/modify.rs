@@ -6,6 +6,7 @@
 
 mod fence_agent;
 mod guests;
+mod late_power_off;
 mod role;
 mod secondary;
 
@@ -150,6 +151,7 @@ impl LogicalUnit for NodeSetParams {
                 );
                 Fault::new(FaultCode::WrongState, text)
             })?;
+            late_power_off::check_has_ended(state, node, facts.now)?;
             stale_guests = guests::find_stale_guests(state, facts, node)?;
         }
         log_lines.extend(secondary::check(self, state, node)?);

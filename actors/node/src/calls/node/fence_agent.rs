@@ -161,7 +161,7 @@ fn build_command(
     if agent.options.contains_key("plug") && known.contains("port_as_ip") {
         return Err(AgentError::IgnoresPlug);
     }
-    let mut command = base_command(agent).die_with_parent(action == OobAction::PowerOff);
+    let mut command = base_command(agent).with_hard_timeout(action == OobAction::PowerOff);
     let mut parameters: BTreeMap<String, String> = agent.options.clone();
     let mut is_wrapped = false;
     for tool in WRAPPED_TOOLS {

@@ -73,7 +73,7 @@ async fn run_helper(
     let command = Command::new(program)
         .args([action.as_str(), call.about.as_str()])
         .timeout(timeout)
-        .die_with_parent(action == OobAction::PowerOff);
+        .with_hard_timeout(action == OobAction::PowerOff);
     let output = env.programs.run(command).await;
     let output = output
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))?;
