@@ -2,7 +2,7 @@
 //! `sequences` runs them on thin volumes and DRBD.
 
 use gantry_lab::Shell;
-use gantry_lab::sequences::{Site, check_sequences, is_known_opcode};
+use gantry_lab::sequences::{Shells, Site, check_sequences, is_known_opcode};
 use gantry_model::opcodes::OpCode;
 
 use crate::fixture::{Cluster, GANTRY, Machines, eventually, path_str, require_qemu};
@@ -30,21 +30,23 @@ impl Daemons {
     }
 }
 
-impl Site for Daemons {
+impl Shells for Daemons {
     fn shell(&self, _node: usize) -> &Shell {
         &self.shell
     }
 
+    fn directory(&self) -> String {
+        path_str(self.cluster.dir.path()).to_owned()
+    }
+}
+
+impl Site for Daemons {
     fn node_name(&self, node: usize) -> String {
         self.cluster.node(node).name.clone()
     }
 
     fn templates(&self) -> &'static [&'static str] {
         &["file", "sharedfile"]
-    }
-
-    fn shared_dir(&self) -> String {
-        path_str(self.cluster.dir.path()).to_owned()
     }
 
     fn crash_daemon(&mut self, node: usize) {

@@ -21,7 +21,8 @@ use gantry_model::units::{Millis, Timestamp};
 use gantry_node::FakeScripts;
 use gantry_runtime::System;
 use gantry_sim::{
-    CrashPlan, Machine, MachineNumber, OobManagement, SimEnvironment, derive_bytes, derive_uuid,
+    CrashPlan, Machine, MachineNumber, OobManagement, SimEnvironment, SimFiles, derive_bytes,
+    derive_uuid,
 };
 use gantry_storage::fake::FakeStore;
 use gantry_store::{Leadership, Snapshot, Store};
@@ -30,7 +31,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::client::{AcknowledgedJobs, JobEnd, SimClient};
-use crate::configuration::first_entry;
+use crate::configuration::{first_entry, use_files};
 use crate::monitor::Monitor;
 use crate::ops::node_name;
 
@@ -90,8 +91,21 @@ impl SimCluster {
     /// # Panics
     /// As [`Self::new`].
     pub async fn build(seed: u64, n_nodes: usize, config: SimConfig, pool: u32) -> Self {
+        Self::in_environment(SimEnvironment::new(seed, pool, config), n_nodes).await
+    }
+
+    /// Like [`Self::new`], with the templates `file` and `sharedfile`, whose disks hold data.
+    ///
+    /// # Panics
+    /// As [`Self::new`].
+    pub async fn with_files(seed: u64, n_nodes: usize, files: SimFiles) -> Self {
+        let environment = SimEnvironment::new(seed, 1, SimConfig::default());
+        Self::in_environment(SimEnvironment { files: Some(files), ..environment }, n_nodes).await
+    }
+
+    async fn in_environment(environment: SimEnvironment, n_nodes: usize) -> Self {
         let mut cluster = Self {
-            environment: SimEnvironment::new(seed, pool, config),
+            environment,
             machines: Vec::new(),
             monitor: Monitor::default(),
             monitor_tasks: BTreeMap::new(),
@@ -116,6 +130,9 @@ impl SimCluster {
         let now = Timestamp(u64::try_from(platform.clock().wall_us()).unwrap_or_default());
         let mut entry = first_entry(seed, node, name, address, now);
         entry.cluster.candidate_pool_size = self.environment.candidate_pool_size;
+        if let Some(files) = &self.environment.files {
+            use_files(&mut entry.cluster, files);
+        }
         first.log_parts().bootstrap(node, &platform, entry).await.expect("a new log");
         self.machines.push(first);
         self.restart(number).await;

@@ -6,7 +6,7 @@ use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::Timestamp;
-use gantry_sim::derive_uuid;
+use gantry_sim::{SimFiles, derive_uuid};
 
 /// The first entry of the log: one group, one node, fake hypervisor and storage.
 pub(crate) fn first_entry(
@@ -23,6 +23,13 @@ pub(crate) fn first_entry(
     );
     let node = Node { master_candidate: true, ..Node::new(node, name, address, group.uuid, now) };
     InitCluster { cluster: cluster(seed, now), group, node, level: STATE_LEVEL }
+}
+
+/// Enables the templates that store their disks in `files`, instead of the fake ones.
+pub(crate) fn use_files(cluster: &mut Cluster, files: &SimFiles) {
+    cluster.enabled_disk_templates = vec![DiskTemplate::File, DiskTemplate::SharedFile];
+    cluster.file_storage_dir = files.local_disks().display().to_string();
+    cluster.shared_file_storage_dir = files.shared_disks().display().to_string();
 }
 
 fn cluster(seed: u64, now: Timestamp) -> Cluster {

@@ -23,6 +23,6 @@ pub mod sim;
 pub use client::{JobEnd, SimClient};
 pub use cluster::SimCluster;
 pub use gantry_sim::{
-    CrashPlan, CrashSchedule, MachineNumber, OOB_PROGRAM, OobManagement, SimAuthority,
+    CrashPlan, CrashSchedule, MachineNumber, OOB_PROGRAM, OobManagement, SimAuthority, SimFiles,
 };
 pub use guest_writes::simulate_guest_writes;

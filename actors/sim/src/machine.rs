@@ -37,6 +37,7 @@ use super::addresses::Addresses;
 use super::authority::SimAuthority;
 use super::crash::{CrashPlan, CrashSchedule};
 use super::disk::{DiskUse, SimDisk};
+use super::files::SimFiles;
 use super::management::OobManagement;
 use super::power::PowerSwitch;
 use super::receivers::SimReceivers;
@@ -61,6 +62,8 @@ pub struct SimEnvironment {
     pub addresses: Addresses,
     pub receivers: SimReceivers,
     pub schedule: CrashSchedule,
+    /// Without this, the machines have no files, and their disks hold no data.
+    pub files: Option<SimFiles>,
 }
 
 impl SimEnvironment {
@@ -93,6 +96,7 @@ impl SimEnvironment {
             addresses,
             receivers: SimReceivers::default(),
             schedule,
+            files: None,
         }
     }
 }
@@ -304,14 +308,20 @@ impl Machine {
         let hypervisor = FakeHypervisor::new(&env.guests, self.name.as_str());
         let storage = FakeStorage::new(&env.disks, self.name.as_str());
         let mirrored = FakeStorage::mirrored(&env.disks, self.name.as_str());
+        let mut backends = StorageRegistry::new()
+            .with(Arc::new(DisklessStorage))
+            .with(Arc::new(storage))
+            .with(Arc::new(mirrored));
+        let mut state_dir = PathBuf::from(format!("/simulated/{}", self.name));
+        if let Some(files) = &env.files {
+            backends = files.add_backends(backends);
+            state_dir = files.create_state_dir(&self.name);
+        }
         NodeConfig {
             name: self.name.clone(),
             journal: Medium::Backend(format!("{}.journal", self.name).into(), Arc::new(open)),
             hypervisors: HypervisorRegistry::new().with(Arc::new(hypervisor)),
-            storage: StorageRegistry::new()
-                .with(Arc::new(DisklessStorage))
-                .with(Arc::new(storage))
-                .with(Arc::new(mirrored)),
+            storage: backends,
             machine: Arc::new(FixedMachine(self.resources)),
             watchdog: Arc::new(self.watchdog.clone()),
             membership: Arc::new(SimMembership {
@@ -328,7 +338,7 @@ impl Machine {
             can_download: false,
             master_address: Arc::new(env.addresses.for_machine(self.node)),
             scripts: Arc::new(self.scripts.clone()),
-            state_dir: PathBuf::from(format!("/simulated/{}", self.name)),
+            state_dir,
             content: Content::new(Arc::new(Inline), ImagePaths::allow_all()),
             crash_points: self.crash_points(power.clone()),
         }

@@ -1,6 +1,6 @@
 //! Runs `gantry_lab::sequences` on files, thin volumes and DRBD.
 
-use gantry_lab::sequences::{Site, check_sequences};
+use gantry_lab::sequences::{Shells, Site, check_sequences};
 use gantry_lab::{Hardware, Machine, Shell, boot, form_cluster};
 
 /// Exported by the first machine, which never loses its power.
@@ -29,21 +29,23 @@ impl Machines {
     }
 }
 
-impl Site for Machines {
+impl Shells for Machines {
     fn shell(&self, node: usize) -> &Shell {
         &self.0[node - 1]
     }
 
+    fn directory(&self) -> String {
+        SHARED_DIR.to_owned()
+    }
+}
+
+impl Site for Machines {
     fn node_name(&self, node: usize) -> String {
         format!("lab{node}.example")
     }
 
     fn templates(&self) -> &'static [&'static str] {
         &["file", "thin", "drbd"]
-    }
-
-    fn shared_dir(&self) -> String {
-        SHARED_DIR.to_owned()
     }
 
     fn crash_daemon(&mut self, node: usize) {

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use regex::bytes::{Regex, RegexBuilder};
 
+use crate::sequences::Outcome;
+
 /// The timeout of each command. It is enough for the slowest ones on a busy host: Ceph's
 /// conformance suite, or a build.
 const COMMAND_TIMEOUT: &str = "90m";
@@ -192,9 +194,10 @@ impl Output {
         self.stdout.trim()
     }
 
-    /// Both streams, without the script.
-    pub(crate) fn error_text(&self) -> String {
-        format!("{}{}", self.stdout, self.stderr)
+    /// `line` has the arguments of the `gantry` that the script has run.
+    pub(crate) fn into_outcome(self, line: &str) -> Outcome {
+        let succeeded = self.succeeded();
+        Outcome { line: line.to_owned(), succeeded, stdout: self.stdout, stderr: self.stderr }
     }
 
     /// The join token that `node add` has printed.

@@ -70,6 +70,8 @@ impl CommandOutput {
 /// The environment in which commands run: a fake cluster, a fake machine and standard input.
 pub(crate) struct Session {
     pub(crate) cluster: FakeCluster,
+    /// Takes the place of the fake cluster.
+    pub(crate) connector: Option<Arc<dyn Connect>>,
     pub(crate) machine: Arc<FakeMachine>,
     pub(crate) stdin: Vec<u8>,
     pub(crate) stdin_is_terminal: bool,
@@ -142,6 +144,7 @@ impl Session {
     pub(crate) fn new() -> Self {
         Self {
             cluster: FakeCluster::new(),
+            connector: None,
             machine: Arc::new(FakeMachine::default()),
             stdin: Vec::new(),
             stdin_is_terminal: false,
@@ -219,7 +222,8 @@ impl Session {
             },
             start_logging: Arc::new(|_| {}),
         };
-        let connect = Arc::new(FakeConnector(self.cluster.clone()));
+        let fake = || Arc::new(FakeConnector(self.cluster.clone())) as Arc<dyn Connect>;
+        let connect = self.connector.clone().unwrap_or_else(fake);
         let code = run(args, &mut io, self.machine.clone(), connect).await;
         CommandOutput { stdout: captured_stdout.text(), stderr: stderr.text(), code }
     }

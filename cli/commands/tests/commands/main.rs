@@ -29,6 +29,7 @@ mod opcode_files;
 mod placement;
 mod power;
 mod samples;
+mod sequences;
 mod state;
 mod tags;
 mod top;

@@ -18,6 +18,8 @@ type Effect = Box<dyn FnOnce(&mut Model)>;
 /// A command line of `gantry`.
 pub(super) struct Command {
     pub(super) line: String,
+    /// Others that run first, and may be refused in the same ways.
+    pub(super) preparations: Vec<String>,
     /// Applied if it succeeds. Otherwise nothing may change.
     pub(super) effect: Effect,
     /// It must succeed, unless its error contains one of these.
@@ -32,12 +34,40 @@ pub(super) struct Command {
 impl Command {
     pub(super) fn new(line: String, effect: impl FnOnce(&mut Model) + 'static) -> Self {
         let effect = Box::new(effect);
-        Self { line, effect, refusals: Vec::new(), is_job: true, commutes: false, is_live: false }
+        Self {
+            line,
+            preparations: Vec::new(),
+            effect,
+            refusals: Vec::new(),
+            is_job: true,
+            commutes: false,
+            is_live: false,
+        }
     }
 
     fn unless(mut self, is_possible: bool, refusal: &'static str) -> Self {
         self.refusals.extend(is_possible.then_some(refusal));
         self
+    }
+
+    fn after(mut self, preparation: String) -> Self {
+        self.preparations.push(preparation);
+        self
+    }
+
+    /// Whether the model can tell what this and `second` have done if they run at the same time,
+    /// from which of them have succeeded.
+    pub(super) fn can_race(&self, second: &Self, model: &Model) -> bool {
+        let both = [self, second];
+        let both_name = |text: &str| both.iter().all(|command| command.line.contains(text));
+        let shares_instance = model.instances.keys().any(|name| both_name(name));
+        // Whatever succeeds on an instance has come before its removal.
+        let ends_with_removal = second.line.starts_with("instance remove ");
+        let has_restore = both.iter().any(|command| command.line.starts_with("backup restore"));
+        both.iter().all(|command| command.preparations.is_empty())
+            && (!shares_instance || ends_with_removal)
+            && (!both_name("backup ") || has_restore)
+            && !both_name("project modify")
     }
 
     fn commuting(self) -> Self {
@@ -60,7 +90,7 @@ impl<'a> Chooser<'a> {
 
     pub(super) fn instance(
         &mut self,
-        is_suitable: fn(&Instance) -> bool,
+        is_suitable: impl Fn(&Instance) -> bool,
     ) -> Option<(String, &'a Instance)> {
         let suitable = self.model.instances.iter().filter(|(_, instance)| is_suitable(instance));
         self.pick(suitable).map(|(name, instance)| (name.clone(), instance))
@@ -68,6 +98,11 @@ impl<'a> Chooser<'a> {
 
     fn any_instance(&mut self) -> Option<(String, &'a Instance)> {
         self.instance(|_| true)
+    }
+
+    /// Whether the instance runs, and its hypervisor cannot copy its disks meanwhile.
+    fn cannot_copy(&self, instance: &Instance) -> bool {
+        instance.is_running && self.site.is_simulated()
     }
 
     fn free_name(&mut self) -> Option<String> {
@@ -118,7 +153,10 @@ const ACTIONS: &[(usize, Action)] = &[
     (1, forget),
     (1, toggle_protection),
     (1, grow),
-    (1, add_disk),
+    (2, add_disk),
+    (1, remove_disk),
+    (1, reattach_disk),
+    (1, deactivate_disks),
     (3, convert),
     (3, relocate),
     (1, rename),
@@ -148,7 +186,8 @@ pub(super) fn create(chooser: &mut Chooser<'_>) -> Option<Command> {
     let network = chooser.pick(model.networks.iter().copied());
     let nic =
         network.map_or("--no-nics".to_owned(), |name| format!("--net 0:network={name},ip=pool"));
-    let cdrom = if model.has_iso && chooser.rng.bool() { "--cdrom netinst" } else { "" };
+    let can_have_cd = model.has_iso && !chooser.site.is_simulated();
+    let cdrom = if can_have_cd && chooser.rng.bool() { "--cdrom netinst" } else { "" };
     let line = format!(
         "instance add -t {template} -n {nodes} -s 8M -B memory=32 --no-start {source} {nic} \
          {cdrom} {name}"
@@ -170,7 +209,8 @@ fn clone(chooser: &mut Chooser<'_>) -> Option<Command> {
     let line = format!("instance clone -t {template} -n {nodes} {option} {from} {name}");
     let copy = source.copy(template, disks.clone());
     let command = Command::new(line, move |model| drop(model.instances.insert(name, copy)));
-    Some(command.unless(source.is_in_project, QUOTA))
+    let is_live = option.is_empty() && chooser.cannot_copy(source);
+    Some(command.unless(source.is_in_project, QUOTA).unless(is_live, "shut it down first"))
 }
 
 fn export_and_import(chooser: &mut Chooser<'_>) -> Option<Command> {
@@ -179,14 +219,14 @@ fn export_and_import(chooser: &mut Chooser<'_>) -> Option<Command> {
     let template = chooser.template();
     let [store, nodes] = ["any", template].map(|template| chooser.nodes(template));
     let mac = if source.network.is_some() { "--net 0:mac=generate" } else { "" };
+    let export = format!("backup export --raw --long-sleep --shutdown-timeout 0 -n {store} {from}");
     let line = format!(
-        "backup export --raw --long-sleep --shutdown-timeout 0 -n {store} {from} && \
-         gantry backup import -t {template} -n {nodes} --no-start --src-node {store} \
-         --src-dir {from} {mac} {name}"
+        "backup import -t {template} -n {nodes} --no-start --src-node {store} --src-dir {from} \
+         {mac} {name}"
     );
     let copy = Instance { is_in_project: false, ..source.copy(template, source.disks.clone()) };
     let command = Command::new(line, move |model| drop(model.instances.insert(name, copy)));
-    Some(Command { is_job: false, ..command })
+    Some(command.after(export))
 }
 
 fn reinstall(chooser: &mut Chooser<'_>) -> Option<Command> {
@@ -224,7 +264,8 @@ fn take_snapshot(chooser: &mut Chooser<'_>) -> Option<Command> {
     let disks = instance.disks.clone();
     let effect =
         move |model: &mut Model| drop(model.instance(&name).snapshots.insert(snapshot, disks));
-    Some(Command::new(line, effect).unless(instance.is_in_project, QUOTA).commuting())
+    let command = Command::new(line, effect).unless(instance.is_in_project, QUOTA);
+    Some(command.unless(chooser.cannot_copy(instance), "shut it down first").commuting())
 }
 
 fn revert(chooser: &mut Chooser<'_>) -> Option<Command> {
@@ -249,7 +290,8 @@ fn back_up(chooser: &mut Chooser<'_>) -> Option<Command> {
     let is_protected = chooser.rng.u8(..4) == 0;
     let line = format!("backup create {} {owner}", if is_protected { "--protect" } else { "" });
     let backup = Backup { owner, instance: instance.clone(), is_protected };
-    Some(Command::new(line, move |model| model.new_backups.push(backup)).commuting())
+    let command = Command::new(line, move |model| model.new_backups.push(backup));
+    Some(command.unless(chooser.cannot_copy(instance), "shut it down first").commuting())
 }
 
 fn restore(chooser: &mut Chooser<'_>) -> Option<Command> {
@@ -327,6 +369,38 @@ fn add_disk(chooser: &mut Chooser<'_>) -> Option<Command> {
     Some(Command::new(line, move |model| model.instance(&name).disks.push(Disk::new())))
 }
 
+fn remove_disk(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) =
+        chooser.instance(|instance| !instance.is_running && instance.disks.len() > 1)?;
+    let index = chooser.rng.usize(..instance.disks.len());
+    let line = format!("instance modify -f --disk {index}:remove {name}");
+    let command = Command::new(line, move |model| drop(model.instance(&name).disks.remove(index)));
+    Some(command.unless(instance.has_snapshot_of(index), "would lose snapshots"))
+}
+
+/// Detaches a disk, and attaches it again behind the others.
+fn reattach_disk(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) =
+        chooser.instance(|instance| !instance.is_running && instance.disks.len() > 1)?;
+    let index = chooser.rng.usize(..instance.disks.len());
+    let label = format!("disk{}", chooser.rng.u32(..));
+    let [label_it, detach, attach] = [
+        format!("{index}:modify,name={label}"),
+        format!("{index}:detach"),
+        format!("attach:name={label}"),
+    ]
+    .map(|change| format!("instance modify -f --disk {change} {name}"));
+    let command =
+        Command::new(attach, move |model| model.instance(&name).disks[index..].rotate_left(1));
+    let command = command.after(label_it).after(detach);
+    Some(command.unless(instance.has_snapshot_of(index), "would lose snapshots"))
+}
+
+fn deactivate_disks(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, _) = chooser.instance(|instance| !instance.is_running)?;
+    Some(Command::new(format!("instance deactivate-disks {name}"), |_| {}).commuting())
+}
+
 fn convert(chooser: &mut Chooser<'_>) -> Option<Command> {
     let (name, instance) = chooser.any_instance()?;
     let others = chooser.site.templates().iter().filter(|other| **other != instance.template);
@@ -336,7 +410,8 @@ fn convert(chooser: &mut Chooser<'_>) -> Option<Command> {
     let involves_drbd = [template, instance.template].contains(&"drbd");
     let command = Command::new(line, move |model| model.instance(&name).template = template)
         .unless(involves_drbd && !instance.snapshots.is_empty(), "would lose snapshots")
-        .unless(involves_drbd && instance.is_running, "change its disk template");
+        .unless(involves_drbd && instance.is_running, "change its disk template")
+        .unless(chooser.cannot_copy(instance), "change its disk template");
     Some(Command { commutes: !involves_drbd, is_live: instance.is_running, ..command })
 }
 
@@ -351,6 +426,7 @@ fn relocate(chooser: &mut Chooser<'_>) -> Option<Command> {
         (false, false) => "failover --shutdown-timeout 0",
     };
     let command = Command::new(format!("instance {verb} -f {target} {name}"), |_| {})
+        .unless(verb == "move --live" && chooser.cannot_copy(instance), "only KVM")
         .unless(true, "already on the node")
         .unless(true, "its primary");
     Some(Command { is_live: !verb.contains("timeout"), ..command.commuting() })
@@ -391,7 +467,8 @@ pub(super) fn toggle_iso(chooser: &mut Chooser<'_>) -> Option<Command> {
 }
 
 fn eject(chooser: &mut Chooser<'_>) -> Option<Command> {
-    let (name, _) = chooser.instance(|instance| !instance.is_running)?;
+    let has_drive = !chooser.site.is_simulated();
+    let (name, _) = chooser.instance(|instance| has_drive && !instance.is_running)?;
     Some(Command::new(format!("instance modify --cdrom eject {name}"), |_| {}))
 }
 
@@ -400,16 +477,15 @@ pub(super) fn toggle_network(chooser: &mut Chooser<'_>) -> Option<Command> {
     let command = if chooser.model.networks.contains(name) {
         let is_used =
             chooser.model.instances.values().any(|instance| instance.network == Some(name));
-        let line = format!("network disconnect {name} && gantry network remove {name}");
-        Command::new(line, move |model| _ = model.networks.remove(name)).unless(is_used, "instance")
+        Command::new(format!("network remove {name}"), move |model| _ = model.networks.remove(name))
+            .after(format!("network disconnect {name}"))
+            .unless(is_used, "instance")
     } else {
-        let line = format!(
-            "network add --network {subnet} {name} && \
-             gantry network connect --no-conflicts-check -N mode=bridged,link=br9 {name}"
-        );
+        let line = format!("network connect --no-conflicts-check -N mode=bridged,link=br9 {name}");
         Command::new(line, move |model| _ = model.networks.insert(name))
+            .after(format!("network add --network {subnet} {name}"))
     };
-    Some(Command { is_job: false, ..command })
+    Some(command)
 }
 
 fn toggle_project(chooser: &mut Chooser<'_>) -> Option<Command> {
@@ -424,5 +500,10 @@ fn set_quota(chooser: &mut Chooser<'_>) -> Option<Command> {
     let kind = chooser.pick(["instances", "snapshots"])?;
     let limit = chooser.pick(["1", "2", "none"])?;
     let line = format!("project modify --max-{kind} {limit} shop");
-    Some(Command { is_job: false, ..Command::new(line, |_| {}) })
+    let command = Command::new(line, move |model| {
+        if kind == "instances" {
+            model.instances_max = Some(limit);
+        }
+    });
+    Some(Command { is_job: false, ..command })
 }

@@ -5,45 +5,23 @@
 //! The guests are idle. The test writes to their disks instead, while they are stopped.
 
 mod actions;
+mod audit;
 mod checks;
 mod model;
 mod node_actions;
 mod opcodes;
 mod run;
+mod shells;
 mod shrink;
+mod site;
 
 use std::fmt::Write as _;
 
 pub use self::opcodes::is_known_opcode;
 use self::run::Run;
-use crate::{Shell, number_from_env};
-
-/// A new cluster of three nodes with KVM. Node 1 is the only master candidate.
-pub trait Site {
-    /// A shell on a node, numbered from 1. On node 1, `gantry` reaches the cluster.
-    fn shell(&self, node: usize) -> &Shell;
-
-    /// The full name of a node.
-    fn node_name(&self, node: usize) -> String;
-
-    /// The enabled disk templates.
-    fn templates(&self) -> &'static [&'static str];
-
-    /// A directory that all nodes share, and from which they accept images.
-    fn shared_dir(&self) -> String;
-
-    /// Kills the daemon of a node, and starts it again.
-    fn crash_daemon(&mut self, node: usize);
-
-    /// Ends the daemon and the guests of a node.
-    fn power_off(&mut self, node: usize);
-
-    /// Starts a node again after [`Site::power_off`].
-    fn power_on(&mut self, node: usize);
-
-    /// The files and volumes of disks and snapshots on all nodes.
-    fn list_storage(&self) -> Vec<String>;
-}
+pub use self::shells::Shells;
+pub use self::site::{Access, Outcome, Problem, Site};
+use crate::number_from_env;
 
 /// Runs the sequences that `SEED`, `ROUNDS` and `STEPS` describe, each on a new site. By default
 /// that is one sequence of `n_steps` steps from `seed`. `SHRINK` limits the runs that shrink a

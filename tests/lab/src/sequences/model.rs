@@ -20,6 +20,11 @@ impl Instance {
         matches!(self.template, "file" | "thin")
     }
 
+    /// A snapshot has the disks that existed then, and later ones were added behind them.
+    pub(super) fn has_snapshot_of(&self, disk: usize) -> bool {
+        self.snapshots.values().any(|disks| disk < disks.len())
+    }
+
     /// A stopped copy with this template and content.
     pub(super) fn copy(&self, template: &'static str, disks: Vec<Disk>) -> Self {
         Self { template, disks, snapshots: BTreeMap::new(), is_running: false, ..self.clone() }
@@ -45,6 +50,8 @@ pub(super) struct Model {
     pub(super) was_pruned: bool,
     pub(super) images: BTreeMap<String, Disk>,
     pub(super) has_iso: bool,
+    /// The project's quota of instances, if it was ever set.
+    pub(super) instances_max: Option<&'static str>,
     pub(super) networks: BTreeSet<&'static str>,
 }
 
