@@ -385,15 +385,8 @@ fn read_vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
 /// Checks the files that parameters name. A user must not be able to run arbitrary programs as root
 /// or read the node's files.
 fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
-    let fields: &[&'static str] = match &spec.hvparams {
-        HvParams::XenPvm(params) if params.use_bootloader => &["bootloader_path"],
-        _ => &["kernel_path", "initrd_path", "cdrom_image_path", "device_model"],
-    };
-    for field in fields.iter().copied().chain(["vif_script"]) {
-        let path = text_param(spec, field);
-        if path.is_empty() {
-            continue;
-        }
+    let files = spec.hvparams.node_files().into_iter();
+    for (field, path) in files.filter(|(field, _)| *field != "vnc_password_file") {
         if !Path::new(path).exists() || Path::new(path).is_dir() {
             return Err(invalid(field, path, "a file on this node"));
         }

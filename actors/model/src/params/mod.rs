@@ -14,6 +14,7 @@ mod hypervisor;
 mod inherited;
 mod kvm;
 mod kvm_rules;
+mod node_files;
 mod private;
 mod profile;
 mod raw;

@@ -1,37 +1,19 @@
-//! Checks that each node has the files which the KVM guests that could start on it need.
+//! Checks that each node has the files which the guests that could start on it need.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, Instance, Node};
-use gantry_model::params::{HypervisorKind, ParamRef};
 use gantry_model::verify::Code;
 
 use super::{Findings, Scope};
 use crate::format_names;
 
-/// The parameters whose value, if it is an absolute path, must exist when the guest starts.
-const PATH_PARAMS: [&str; 9] = [
-    "kernel_path",
-    "initrd_path",
-    "cdrom_image_path",
-    "cdrom2_image_path",
-    "floppy_image_path",
-    "vnc_password_file",
-    "spice_password_file",
-    "vnc_x509_path",
-    "mem_path",
-];
-
 /// The parameters of an instance that name a file or directory of its node, with their values.
 pub(super) fn list(cluster: &Cluster, instance: &Instance) -> Vec<(&'static str, String)> {
-    if instance.hypervisor() != HypervisorKind::Kvm || instance.forthcoming.is_some() {
+    if instance.forthcoming.is_some() {
         return Vec::new();
     }
     let params = cluster.hvparams_of(instance);
-    let path = |name| match params.get(name) {
-        Some(ParamRef::Text(path)) if path.starts_with('/') => Some((name, path.to_owned())),
-        _ => None,
-    };
-    PATH_PARAMS.into_iter().filter_map(path).collect()
+    params.node_files().into_iter().map(|(name, path)| (name, path.to_owned())).collect()
 }
 
 /// The nodes on which a start, a failover or a migration could need the instance's files.
