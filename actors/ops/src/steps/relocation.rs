@@ -132,7 +132,13 @@ pub(crate) fn locks(
     }
     let (instance, target) = find(op, state)?;
     let nodes: BTreeSet<NodeUuid> = instance.nodes().chain([target.uuid]).collect();
-    Ok(last_stage(guest::node_locks(nodes.into_iter())))
+    // A failover changes nothing on a dead node, and must not hold up its other instances.
+    let is_dead = |node: &NodeUuid| {
+        *node != target.uuid && state.nodes.get(node).is_some_and(|node| node.offline)
+    };
+    let (dead, alive): (Vec<_>, Vec<_>) = nodes.into_iter().partition(is_dead);
+    let shared = guest::node_locks(dead.into_iter()).map(|(name, _)| (name, LockMode::Shared));
+    Ok(last_stage(guest::node_locks(alive.into_iter()).chain(shared)))
 }
 
 /// The hook of an opcode that moves an instance. It runs on the master, the instance's nodes and

@@ -43,6 +43,15 @@ fn nodes_swap_roles_and_the_guest_runs_on_the_new_primary() {
     assert_eq!(placement(&fixture), (node_id(2), Some(node_id(3)), Some(node_id(2))), "and back");
 }
 
+#[test]
+fn failovers_from_a_dead_node_share_its_locks() {
+    let locks = with_dead_node().locks(failover()).concat();
+    for (node, mode) in [("node2", "Shared"), ("node3", "Exclusive")] {
+        let modes = locks.iter().filter(|lock| lock.contains(node)).map(|lock| lock.contains(mode));
+        assert_eq!(modes.collect::<Vec<_>>(), [true, true], "{locks:?}");
+    }
+}
+
 // covers: I19
 #[test]
 fn stopped_instance_stays_stopped() {
