@@ -36,6 +36,7 @@ use super::checks::nics::{address_locks, keep_locks, network_locks};
 use super::checks::osparams::check_new_image;
 use super::create::{create_disk_step, create_replica_step};
 use crate::firewall::locks::{for_nics, for_requests};
+use crate::network::overlaps::allocation_locks;
 use crate::steps::allocator::locks_after_selection;
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros, with_allocated_sizes};
 use crate::steps::live_copy::LiveCopy;
@@ -213,8 +214,9 @@ impl LogicalUnit for InstanceSetParams {
         let nodes = guest::node_locks(instance.nodes().chain(targets));
         let current_networks =
             instance.nics.iter().filter_map(|nic| nic.network).filter(|_| !self.nics.is_empty());
-        let current_networks =
-            current_networks.map(|network| (LockName::network(network), LockMode::Exclusive));
+        let current_networks = current_networks
+            .filter_map(|network| state.networks.get(&network))
+            .flat_map(|network| allocation_locks(state, network));
         let requested_networks =
             network_locks(state, self.nics.iter().map(|change| &change.values));
         let communication_network =

@@ -262,6 +262,23 @@ fn a_pool_skips_the_addresses_that_another_network_uses_on_its_link() {
 }
 
 #[test]
+fn a_creation_locks_the_networks_that_overlap_its_own() {
+    let mut fixture = with_overlap();
+    fixture.run(connect_second(&link_of_first(&fixture), false));
+    let locks = fixture.locks(with_nics(diskless(), json!([pool_nic()]))).concat();
+    assert_eq!(locks.iter().filter(|lock| lock.starts_with("network/")).count(), 2, "{locks:?}");
+}
+
+#[test]
+fn two_interfaces_in_overlapping_networks_get_different_addresses() {
+    let mut fixture = with_overlap();
+    fixture.run(connect_second(&link_of_first(&fixture), false));
+    fixture.run(with_nics(diskless(), json!([{ "network": "net2", "ip": "pool" }, pool_nic()])));
+    let nics = &fixture.instance().nics;
+    assert_ne!(nics[0].ip, nics[1].ip);
+}
+
+#[test]
 fn a_new_subnet_reserves_the_addresses_that_nodes_have_in_it() {
     let mut fixture = with_network(Fixture::new());
     let addresses = [(link_of_first(&fixture).as_str(), "2001:db8::1"), ("other", "2001:db8::2")]

@@ -1,11 +1,15 @@
 //! Keeps addresses unique on a link, which several networks and the nodes themselves may share.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Address, Instance, LinkKind, Network, NicMode, NicParams, NodeGroup};
+use gantry_model::config::{
+    Address, Instance, LinkKind, Network, NicMode, NicParams, NodeGroup, Subnet,
+};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{GroupUuid, InstanceUuid};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::rpc::facts::{Fact, Facts};
 use gantry_model::verify::HealthReport;
 
@@ -15,6 +19,42 @@ fn is_same_link(a: &NicParams, b: &NicParams) -> bool {
     a.mode.link_kind() == b.mode.link_kind() && a.link == b.link && a.vlan == b.vlan
 }
 
+/// The other networks on this link of the group that have addresses of `network`, each with its
+/// subnet that does. Only `--no-conflicts-check` connects such networks.
+pub(crate) fn list_overlapping<'a>(
+    state: &'a ClusterState,
+    network: &Network,
+    group: &NodeGroup,
+    link: &NicParams,
+) -> Vec<(&'a Network, Subnet)> {
+    let subnets = |network: &Network| network.subnet.into_iter().chain(network.subnet6);
+    let neighbors = group
+        .networks
+        .iter()
+        .filter(|(uuid, other)| **uuid != network.uuid && is_same_link(link, other));
+    let with_overlap = |other: &'a Network| {
+        let is_shared = |theirs: &Subnet| subnets(network).any(|ours| ours.overlaps(*theirs));
+        Some((other, subnets(other).find(is_shared)?))
+    };
+    neighbors.filter_map(|(uuid, _)| with_overlap(state.networks.get(uuid)?)).collect()
+}
+
+/// The locks for choosing an address of `network`: its own, and those of the networks that could
+/// give out the same address on one of its links.
+pub(crate) fn allocation_locks(
+    state: &ClusterState,
+    network: &Network,
+) -> impl Iterator<Item = (LockName, LockMode)> + use<> {
+    let mut networks = BTreeSet::from([network.uuid]);
+    for group in state.groups.values() {
+        if let Some(link) = group.networks.get(&network.uuid) {
+            let overlapping = list_overlapping(state, network, group, link);
+            networks.extend(overlapping.into_iter().map(|(other, _)| other.uuid));
+        }
+    }
+    networks.into_iter().map(|uuid| (LockName::network(uuid), LockMode::Exclusive))
+}
+
 /// Fails if another network on this link of the group has addresses of `network`.
 pub(super) fn check_disjoint(
     state: &ClusterState,
@@ -22,23 +62,13 @@ pub(super) fn check_disjoint(
     group: &NodeGroup,
     link: &NicParams,
 ) -> Result<(), Fault> {
-    let subnets = |network: &Network| network.subnet.into_iter().chain(network.subnet6);
-    let neighbors = group
-        .networks
-        .iter()
-        .filter(|(uuid, other)| **uuid != network.uuid && is_same_link(link, other));
-    for other in neighbors.filter_map(|(uuid, _)| state.networks.get(uuid)) {
-        if let Some(subnet) =
-            subnets(other).find(|theirs| subnets(network).any(|ours| ours.overlaps(*theirs)))
-        {
-            return Err(wrong_state(format!(
-                "network {} overlaps {subnet} of network {} on {} in group {}, so two guests could \
-                 get the same address",
-                network.name, other.name, link.link, group.name
-            )));
-        }
-    }
-    Ok(())
+    let overlapping = list_overlapping(state, network, group, link);
+    let Some((other, subnet)) = overlapping.first() else { return Ok(()) };
+    Err(wrong_state(format!(
+        "network {} overlaps {subnet} of network {} on {} in group {}, so two guests could get the \
+         same address",
+        network.name, other.name, link.link, group.name
+    )))
 }
 
 /// Returns an instance of the group, apart from `own`, that has the address on this link.

@@ -14,6 +14,7 @@ use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::facts::Facts;
 
 use super::addresses::AddressRules;
+use crate::network::overlaps::allocation_locks;
 use crate::steps::guest;
 use crate::{wrong_input, wrong_state};
 
@@ -58,7 +59,7 @@ pub(crate) fn network_locks<'a>(
 ) -> impl Iterator<Item = (LockName, LockMode)> {
     let networks =
         requests.clone().filter_map(|nic| state.find_network(nic.requested_network()?).ok());
-    let networks = networks.map(|network| (LockName::network(network.uuid), LockMode::Exclusive));
+    let networks = networks.flat_map(|network| allocation_locks(state, network));
     networks.chain(address_locks(requests))
 }
 
