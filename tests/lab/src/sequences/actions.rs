@@ -331,7 +331,7 @@ fn restore_disks(chooser: &mut Chooser<'_>) -> Option<Command> {
     let line = format!("backup restore-disks -f --from {owner} --backup {id} {name}");
     let is_foreign = saved.is_in_project != instance.is_in_project;
     let command = Command::new(line, move |model| model.instance(&name).disks = saved.disks);
-    Some(command.unless(true, "MiB in the backup").unless(is_foreign, "project"))
+    Some(command.unless(true, " in the backup").unless(is_foreign, "project"))
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is an `Action`")]

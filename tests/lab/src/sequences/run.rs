@@ -72,7 +72,8 @@ impl<'a> Run<'a> {
         match second {
             Some(second) if command.commutes && second.commutes => {
                 // The other command may have changed the template first.
-                let refusals = ["has template", "are not on one node", "instance move"];
+                let refusals =
+                    ["has template", "are not on one node", "instance move", "does not allow"];
                 self.run_together([command, second], &refusals)
             }
             // Either may take away what the other needs, but a failure must change nothing.
