@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use gantry_host::fs::file_locks;
 use gantry_host::fs::sparse;
 use gantry_host::{Blocking, BulkWriter, Device, ImagePaths, run_blocking};
 use gantry_model::config::MirrorRole::Secondary;
@@ -265,5 +266,8 @@ fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Sto
 }
 
 fn open(device: &Path) -> Result<File, StorageError> {
-    File::options().read(true).write(true).open(device).map_err(io_error("open", device))
+    let file = File::options().read(true).write(true).open(device);
+    let file = file.map_err(io_error("open", device))?;
+    file_locks::lock_for_writing(&file).map_err(io_error("lock", device))?;
+    Ok(file)
 }

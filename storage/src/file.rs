@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::fs::durable;
+use gantry_host::fs::file_locks;
 use gantry_host::{Blocking, Device, DiskSpace, run_blocking};
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::errors::Fault;
@@ -426,7 +427,7 @@ impl DiskFile {
             let size = MiB(added.div_ceil(MIB_BYTES));
             return Err(StorageError::NoSpace { path, size, source: None });
         }
-        let mut file = self.open_writable()?;
+        let mut file = self.open_locked()?;
         durable::extend(&mut file, self.size_bytes)
             .map_err(self.classify_io_error("extend", &self.path))?;
         Ok(AllocatedSpace { size_bytes: self.actual_bytes()?, reads_as_zeros: true })
@@ -545,6 +546,13 @@ impl DiskFile {
         let mut options = OpenOptions::new();
         options.read(true).write(true);
         options.open(&self.path).map_err(io_error("open", &self.path))
+    }
+
+    /// Opens the disk for a change that a failover must wait for.
+    fn open_locked(&self) -> Result<File, StorageError> {
+        let file = self.open_writable()?;
+        file_locks::lock_for_writing(&file).map_err(io_error("lock", &self.path))?;
+        Ok(file)
     }
 
     /// Returns the disk if its creation finished. Otherwise removes the incomplete file.

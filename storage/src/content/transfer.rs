@@ -16,6 +16,7 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use crc32fast::Hasher;
+use gantry_host::fs::file_locks;
 use gantry_host::fs::sparse;
 use gantry_host::{BulkWriter, stall};
 use gantry_model::rpc::calls::TargetContent;
@@ -118,8 +119,10 @@ pub struct RangeWriter {
 impl RangeWriter {
     /// Opens a byte range of the target, which holds `content`.
     pub fn open(device: &Path, range: Range<u64>, content: TargetContent) -> io::Result<Self> {
+        let target = DirectFile::open(device, File::options().read(true).write(true))?;
+        file_locks::lock_for_writing(&target.buffered)?;
         Ok(Self {
-            target: DirectFile::open(device, File::options().read(true).write(true))?,
+            target,
             remaining: range,
             content,
             header_bytes: Vec::new(),
@@ -282,6 +285,16 @@ mod tests {
     }
 
     // covers: D121
+    #[test]
+    fn a_failover_sees_that_a_file_is_being_written() {
+        let disk = tempfile::NamedTempFile::new().expect("made");
+        let is_unlocked = || file_locks::is_unlocked(disk.reopen().expect("opens")).expect("asked");
+        let writer = RangeWriter::open(disk.path(), 0..SIZE, TargetContent::Zeros).expect("opens");
+        assert!(!is_unlocked());
+        drop(writer);
+        assert!(is_unlocked());
+    }
+
     #[test]
     fn zeros_are_not_sent_but_the_copy_is_identical() {
         for (compression, bytes_max) in [(0, 2 * CHUNK_BYTES), (6, 1000)] {

@@ -102,6 +102,8 @@ impl DiskFile {
     /// it. Without `should_replace`, only checks that this is possible.
     fn check_or_restore(&self, id: SnapshotUuid, should_replace: bool) -> Result<(), StorageError> {
         let snapshot = self.open_snapshot(id)?;
+        // A revert also brings back a disk that is lost.
+        let _locked_until_replaced = self.size()?.map(|_| self.open_locked()).transpose()?;
         let temporary = self.temporary_path()?;
         let to_error = || self.classify_io_error("write", &temporary);
         let write = || {
@@ -136,7 +138,7 @@ impl DiskFile {
 
     /// Reflinks `source` to the start of the disk. Returns false if the file system cannot do that.
     fn share(&self, source: &File) -> Result<bool, StorageError> {
-        let file = self.open_writable()?;
+        let file = self.open_locked()?;
         let to_error = || self.classify_io_error("write", &self.path);
         let is_shared = sparse::reflink(source, &file).map_err(to_error())?;
         file.sync_all().map_err(to_error())?;

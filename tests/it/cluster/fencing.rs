@@ -396,6 +396,7 @@ fn a_daemon_that_wakes_after_a_failover_does_not_finish_starting_the_guest() {
             assert_eq!(cluster.guest_machines().await, [THIRD]);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+        assert_eq!(guest_nodes(&cluster).await, ["node3_example"], "no emulator is left");
     });
 }
 

@@ -18,6 +18,9 @@ const LOCKS_LISTED_MAX: usize = 4_096;
 /// The range of offsets that this module locks or searches.
 const LOCK_RANGE: Range<i64> = 0..1 << 32;
 
+/// QEMU uses the bytes from 100 on.
+const WRITER_BYTE: u32 = 0;
+
 fn lock_request(kind: libc::c_int, bytes: &Range<i64>) -> libc::flock {
     libc::flock {
         l_type: kind as libc::c_short,
@@ -33,6 +36,22 @@ pub fn lock_byte_shared(file: &File, offset: u32) -> io::Result<()> {
     let offset = i64::from(offset);
     fcntl(file, FcntlArg::F_OFD_SETLK(&lock_request(libc::F_RDLCK, &(offset..offset + 1))))?;
     Ok(())
+}
+
+/// Shows other nodes that this one writes to a disk's file, until `file` is closed. A failover
+/// waits for that as it does for QEMU's locks, so a daemon that was frozen cannot write under a
+/// guest. Does nothing for a device, or on a file system without locks.
+pub fn lock_for_writing(file: &File) -> io::Result<()> {
+    if !file.metadata()?.is_file() {
+        return Ok(());
+    }
+    let lacks_locks = |error: &io::Error| {
+        matches!(error.raw_os_error(), Some(libc::ENOLCK | libc::EOPNOTSUPP | libc::ENOSYS))
+    };
+    match lock_byte_shared(file, WRITER_BYTE) {
+        Err(error) if lacks_locks(&error) => Ok(()),
+        locked => locked,
+    }
 }
 
 /// The start offsets of other holders' locks, found with `F_OFD_GETLK` as QEMU does.

@@ -203,6 +203,16 @@ async fn resume(
     }
 }
 
+/// Ends the emulator of a start that was dropped before its guest began, as the recovery after a
+/// crash does. It would keep the locks of the disks, for which a failover waits.
+pub(super) async fn roll_back_dropped(env: &NodeEnv, call: &NodeCall) {
+    if matches!(call, NodeCall::InstanceStart(_))
+        && let Err(fault) = recover(env, call).await
+    {
+        tracing::warn!(fault = fault.one_line(), "could not roll back an abandoned start");
+    }
+}
+
 async fn recover(env: &NodeEnv, call: &NodeCall) -> Result<Recovery, Fault> {
     let timeout = TimeoutClass::Urgent.duration();
     tokio::time::timeout(timeout, handler(call).recover(env)).await.map_err(|_| {

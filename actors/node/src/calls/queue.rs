@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use super::deadline::with_deadline_handle;
-use super::flow::{CallEnd, perform};
+use super::flow::{CallEnd, perform, roll_back_dropped};
 use super::report_wait::PendingReport;
 use crate::env::NodeEnv;
 use crate::fencing::run_while_awaited;
@@ -200,6 +200,9 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
             let performing = perform(&env, &message, &outstanding);
             let performing = with_deadline_handle(deadline_handle, performing);
             let ended = run_while_awaited(&system, &env, &message, performing).await;
+            if ended.is_err() {
+                roll_back_dropped(&env, &message.call).await;
+            }
             let ended = ended.unwrap_or_else(CallEnd::OutcomeUnknown);
             (message, ended, guard)
         };

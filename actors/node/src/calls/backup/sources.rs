@@ -68,6 +68,9 @@ async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Result<File, F
     let device = attach_as_device(&*env.storage.get(disk.template())?, disk).await?;
     let open = move || {
         let file = File::options().read(true).write(writes).open(device)?;
+        if writes {
+            gantry_host::fs::file_locks::lock_for_writing(&file)?;
+        }
         // Another node may have written to the disk since this node last read it.
         gantry_host::fs::sparse::drop_cache(&file).map(|()| file)
     };
