@@ -83,6 +83,8 @@ impl DiskFile {
     }
 
     fn take_snapshot(&self, id: SnapshotUuid) -> Result<(), StorageError> {
+        // ext4 reports preallocated space as data for as long as its zeros are in the page cache.
+        sparse::drop_cache(&self.open_read_only()?).map_err(io_error("read", &self.path))?;
         let Some((disk, file)) = self.begin_snapshot(id)? else { return Ok(()) };
         copy_data(&disk, &file).map_err(self.classify_io_error("write", &self.snapshot_path(id)))
     }
@@ -169,7 +171,9 @@ impl DiskFile {
 /// Copies only the data ranges, so `target` must already read as zeros.
 fn copy_data(source: &File, target: &File) -> io::Result<()> {
     let writer = BulkWriter::new(target);
-    data_ranges(source).try_for_each(|range| writer.copy_range(source, range?))?;
+    // Listed first, because readahead would turn the preallocated space behind a range into data.
+    let ranges = data_ranges(source).collect::<io::Result<Vec<_>>>()?;
+    ranges.into_iter().try_for_each(|range| writer.copy_range(source, range))?;
     target.sync_all()
 }
 

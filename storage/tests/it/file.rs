@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gantry_host::fs::durable;
+use gantry_host::fs::{durable, file_locks};
 use gantry_host::{Blocking, Device, DiskSpace, Inline, Pool};
 use gantry_model::config::{DiskLocation, DiskMode, Volume};
 use gantry_model::errors::FaultCode;
-use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::ids::{DiskUuid, InstanceUuid, SnapshotUuid};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{StorageFixture, new_disk, writer};
 use gantry_storage::{AllowedPaths, FileStorage, Storage, StorageError};
@@ -352,4 +352,38 @@ async fn the_directory_of_another_backend_is_not_listed_as_a_pool() {
     let pools = storage.list_pools().await.expect("measured");
     let names: Vec<PathBuf> = pools.into_iter().map(|(name, _)| name.into()).collect();
     assert_eq!(names, [own, other]);
+}
+
+#[tokio::test]
+async fn a_revert_takes_the_lock_for_which_a_failover_waits() {
+    let mut fixture = FileFixture::on_thread_pool();
+    let disk = fixture.disk(MiB(1));
+    let storage = fixture.storage();
+    storage.create(&new_disk(&disk)).await.expect("there is enough space");
+    let snapshots = storage.capabilities().user_snapshots.expect("files have them");
+    let id = SnapshotUuid(Uuid::max());
+    snapshots.take(&disk, id).await.expect("taken");
+    let path = FileFixture::path_of(&disk);
+    let failover = std::fs::File::options().write(true).open(path).expect("opens");
+    // The clone shares the exclusive lock of this probe, and keeps it.
+    assert!(file_locks::is_unlocked(failover.try_clone().expect("cloned")).expect("asked"));
+    snapshots.revert(&new_disk(&disk), id).await.expect_err("another node has locked it");
+    drop(failover);
+    snapshots.revert(&new_disk(&disk), id).await.expect("reverted");
+}
+
+#[tokio::test]
+async fn the_snapshot_of_a_disk_that_has_been_read_is_still_sparse() {
+    use std::os::unix::fs::MetadataExt;
+    let mut fixture = FileFixture::on_thread_pool();
+    let disk = fixture.disk(MiB(8));
+    let storage = fixture.storage();
+    storage.create(&new_disk(&disk)).await.expect("there is enough space");
+    std::fs::read(FileFixture::path_of(&disk)).expect("read");
+    let snapshots = storage.capabilities().user_snapshots.expect("files have them");
+    let id = SnapshotUuid(Uuid::max());
+    snapshots.take(&disk, id).await.expect("taken");
+    let path = snapshots.open_snapshot(&disk, id).await.expect("it exists");
+    let blocks = std::fs::metadata(path).expect("is there").blocks();
+    assert!(blocks * 512 < MiB(4).bytes(), "{blocks} blocks of 512 bytes");
 }
