@@ -102,7 +102,7 @@ pub(super) fn check_boot_device(domain: Element<'_>, machine: &mut Machine) {
     }
 }
 
-fn is_hard_disk(device: Element<'_>) -> bool {
+pub(super) fn is_hard_disk(device: Element<'_>) -> bool {
     device.name() == "disk" && matches!(device.attribute("device"), None | Some("disk" | "lun"))
 }
 
@@ -110,7 +110,7 @@ fn bus(disk: Element<'_>) -> &str {
     disk.child("target").attribute("bus").unwrap_or("ide")
 }
 
-fn target_name(disk: Element<'_>) -> &str {
+pub(super) fn target_name(disk: Element<'_>) -> &str {
     disk.child("target").attribute("dev").unwrap_or_default()
 }
 
@@ -167,13 +167,12 @@ fn read_disk(
         Some(other) => other,
     };
     machine.disks.push(Disk {
-        mode: disk.child("readonly").exists().then(|| "ro".to_owned()),
         image: Some(Image { format: format.to_owned(), ..files.locate(path) }),
         ..Disk::default()
     });
 
     let serial = DeviceLabel::try_from(disk.text("serial").to_owned()).ok();
-    let lost = ["wwn", "iotune", "shareable", "blockio"]
+    let lost = ["readonly", "wwn", "iotune", "shareable", "blockio"]
         .into_iter()
         .chain(serial.is_none().then_some("serial"));
     for setting in lost.filter(|setting| disk.child(setting).exists()) {

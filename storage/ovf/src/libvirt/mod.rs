@@ -6,6 +6,7 @@ mod board;
 mod devices;
 mod firmware;
 mod paths;
+mod tuning;
 
 use gantry_model::config::machine::InvalidMachine;
 use gantry_model::units::MiB;
@@ -79,6 +80,7 @@ pub(crate) fn read(text: &str, files: &DomainFiles<'_>) -> Result<Machine, Domai
     devices::check_graphics_slot(domain.child("devices"), &board, is_q35, &mut machine);
     devices::check_boot_device(domain, &mut machine);
     firmware::read(domain, files, &mut machine)?;
+    tuning::read(domain, &mut machine);
 
     for other in domain.children().filter(|child| !KNOWN_SETTINGS.contains(&child.name())) {
         machine.changes.push(format!("The setting {:?} is left out", other.name()));
@@ -112,8 +114,17 @@ fn read_processors(domain: Element<'_>, machine: &mut Machine) {
     let count = vcpu.attribute("current").unwrap_or(domain.text("vcpu"));
     machine.backend.extend(vcpu.exists().then(|| ("vcpus".to_owned(), count.to_owned())));
     let cpu = domain.child("cpu");
+    let has_acpi = domain.child("features").child("acpi").exists();
+    let has_unplugged = count != domain.text("vcpu");
+    if has_unplugged && has_acpi {
+        machine.set_kvm("max_vcpus", domain.text("vcpu"));
+    }
     // The topology also counts the processors that are not plugged in.
-    if vcpu.attribute("current").is_none() {
+    if has_unplugged && !has_acpi {
+        machine
+            .changes
+            .push("The CPUs that are not plugged in, and their topology, are left out".to_owned());
+    } else {
         for level in ["sockets", "cores", "threads"] {
             if let Some(count) = cpu.child("topology").attribute(level) {
                 machine.set_kvm(&format!("cpu_{level}"), count);
@@ -132,7 +143,7 @@ fn read_processors(domain: Element<'_>, machine: &mut Machine) {
         machine.changes.push("The NUMA nodes are left out".to_owned());
     }
     let features = domain.child("features");
-    machine.set_kvm("acpi", &features.child("acpi").exists().to_string());
+    machine.set_kvm("acpi", &has_acpi.to_string());
     machine.set_kvm("hyperv", &features.child("hyperv").exists().to_string());
     let is_local = domain.child("clock").attribute("offset") == Some("localtime");
     machine.set_kvm("use_localtime", &is_local.to_string());

@@ -106,3 +106,33 @@ fn a_graphics_card_whose_slot_is_taken_is_listed_as_lost() {
     let changes = fixture.changes.join("\n");
     assert!(changes.contains("another device has slot 1") && !changes.contains("VGA"), "{changes}");
 }
+
+#[test]
+fn the_tuning_of_devices_becomes_parameters() {
+    let mut fixture = with_domain();
+    fixture.edit("in/shop.xml", "type='raw'", "type='raw' cache='none' io='native'");
+    fixture.edit("in/shop.xml", "</interface>", "<driver queues='2'/></interface>");
+    fixture.edit("in/shop.xml", "placement='static'", "current='1'");
+    fixture.edit("in/shop.xml", "<devices>", "<on_reboot>destroy</on_reboot><devices>");
+    let config = read_config(&fixture.run(IMPORT).unwrap());
+    let names = ["disk_cache", "disk_aio", "virtio_net_queues", "max_vcpus", "reboot_behavior"];
+    let values = names.map(|name| config.sections["hypervisor"][name].as_str());
+    assert_eq!(values, ["none", "native", "2", "2", "exit"]);
+}
+
+#[test]
+fn what_an_instance_would_refuse_is_listed_as_lost() {
+    let mut fixture = with_domain();
+    fixture.edit(
+        "in/shop.xml",
+        "type='raw'/>",
+        "type='raw' cache='unsafe' io='native'/><readonly/>",
+    );
+    let config = read_config(&fixture.run(IMPORT).unwrap());
+    assert_ne!(config.get("instance", "disk0_mode"), Some("ro"));
+    assert!(!config.sections["hypervisor"].contains_key("disk_aio"));
+    let changes = fixture.changes.join("\n");
+    for text in ["readonly", "cache=\"unsafe\"", "io=\"native\""] {
+        assert!(changes.contains(text), "{text}: {changes}");
+    }
+}
