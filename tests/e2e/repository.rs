@@ -112,6 +112,36 @@ fn a_backup_is_restored_and_starts_although_the_file_of_its_cd_is_gone() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
+fn a_backup_is_restored_although_its_floppy_is_gone_and_its_network_has_changed() {
+    require_qemu();
+    let cluster = Cluster::with_nodes(1);
+    add_repository(&cluster, "main", &cluster.dir.join("main"));
+    let floppy = cluster.write_guest_image();
+    let connect = "network connect -N mode=routed,link=100 lan";
+    let add = format!(
+        "instance add -t file -s 4M --no-install --no-start -H kvm:floppy_image_path={floppy} \
+         --net 0:network=lan,ip=pool web1.t"
+    );
+    for line in ["network add --network 192.0.2.0/24 lan", connect, &add] {
+        run(&cluster, line).success();
+    }
+    back_up(&cluster, "first");
+    for line in ["instance remove -f web1.t", "network disconnect lan", "network remove lan"] {
+        run(&cluster, line).success();
+    }
+    for line in ["network add --network 198.51.100.0/24 lan", connect] {
+        run(&cluster, line).success();
+    }
+    std::fs::remove_file(floppy).expect("removed");
+
+    let restored = run(&cluster, "backup restore -t file --no-start web1.t");
+    for warning in ["drive is empty", "gets another address"] {
+        assert!(restored.success().contains(warning), "{restored}");
+    }
+}
+
+#[test]
 fn the_list_shows_the_schedule_its_time_zone_and_the_next_run() {
     let cluster = Cluster::with_nodes(1);
     add_repository(&cluster, "main", &cluster.dir.join("main"));

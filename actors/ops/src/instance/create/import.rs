@@ -237,7 +237,8 @@ fn is_available(op: &InstanceCreate, state: &ClusterState, network: &Network, ip
 /// job log.
 ///
 /// A copy stays in the networks of its original, so it needs other addresses. An opcode that
-/// specifies any NIC is taken to ask for a copy.
+/// specifies any NIC is taken to ask for a copy. A restore also gets other IP addresses, because
+/// its networks may have changed since the backup.
 fn replace_used_addresses(
     op: &InstanceCreate,
     nics: &mut [NicRequest],
@@ -260,7 +261,7 @@ fn replace_used_addresses(
                 " - INFO: Interface {index} gets a new MAC address, because {mac} is in use"
             ));
         }
-        if op.nics.is_empty() {
+        if op.nics.is_empty() && op.mode != CreateMode::Restore {
             continue;
         }
         let network =
@@ -272,8 +273,8 @@ fn replace_used_addresses(
             {
                 *choice = Some(IpChoice::Pool);
                 lines.push(format!(
-                    " - INFO: Interface {index} gets another address of its network, because {ip} \
-                     is not available"
+                    " - WARNING: Interface {index} gets another address of its network, because \
+                     {ip} is not available"
                 ));
             }
         }
@@ -308,7 +309,7 @@ pub(super) fn complete_opcode(
     let (source, found) = find_export(op, state, facts)?;
     check_same_project(op, found)?;
     let mut filled = config::complete_import(op, found, guest::cluster(state)?)?;
-    missing::eject_isos(state, facts, op, &mut filled)?;
+    missing::eject_media(state, facts, op, &mut filled)?;
     super::check_values(&filled.op)?;
     filled.warnings.extend(replace_used_addresses(op, &mut filled.op.nics, state)?);
     let has_original = state.instance_names.keys().any(|name| name.as_str() == filled.old_name);

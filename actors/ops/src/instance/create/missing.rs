@@ -18,7 +18,10 @@ use crate::steps::exports::config::CompletedImport;
 use crate::steps::exports::machine::ImportedMachine;
 use crate::steps::guest;
 
-/// The queries whether the nodes that `queries` ask have the CDs that a restore names by path.
+const FLOPPY_PARAM: &str = "floppy_image_path";
+
+/// The queries whether the nodes that `queries` ask have the CDs and the floppy that a restore
+/// names by path.
 pub(super) fn medium_queries(
     restore: &InstanceCreate,
     queries: &[(NodeUuid, FactQuery)],
@@ -29,7 +32,8 @@ pub(super) fn medium_queries(
         ParamRef::Text(path) if path.starts_with('/') => Some(path.to_owned()),
         _ => None,
     };
-    let guest_files: BTreeSet<String> = CDROM_PARAMS.into_iter().filter_map(path_in).collect();
+    let drives = CDROM_PARAMS.into_iter().chain([FLOPPY_PARAM]);
+    let guest_files: BTreeSet<String> = drives.filter_map(path_in).collect();
     if restore.mode != CreateMode::Restore || guest_files.is_empty() {
         return Vec::new();
     }
@@ -45,8 +49,8 @@ fn is_missing_on_a_node(facts: &Facts, path: &str) -> bool {
     })
 }
 
-/// Empties the drives whose ISO does not exist. `requested` is the opcode as it was submitted.
-pub(super) fn eject_isos(
+/// Empties the drives whose medium does not exist. `requested` is the opcode as it was submitted.
+pub(super) fn eject_media(
     state: &ClusterState,
     facts: &Facts,
     requested: &InstanceCreate,
@@ -68,18 +72,26 @@ pub(super) fn eject_isos(
     let mut set = |name: &str, text: &str| {
         import.op.hvparams.insert(name.to_owned(), ParamValue::Text(text.into()));
     };
-    for drive in CDROM_PARAMS.into_iter().filter(|drive| !is_requested(drive)) {
+    let drives = [
+        (CDROM_PARAMS[0], EMPTY_DRIVE, Some(BootDevice::Cdrom)),
+        (CDROM_PARAMS[1], EMPTY_DRIVE, None),
+        (FLOPPY_PARAM, "", Some(BootDevice::Floppy)),
+    ];
+    for (drive, empty, boot_device) in drives.into_iter().filter(|(drive, ..)| !is_requested(drive))
+    {
         let Some(ParamRef::Text(medium)) = params.get(drive) else { continue };
-        let iso = match image_name_of(medium) {
+        let missing = match image_name_of(medium) {
             Some(name) if !is_iso(name) => name,
             None if is_missing_on_a_node(facts, medium) => medium,
             _ => continue,
         };
-        set(drive, EMPTY_DRIVE);
-        let boots = drive == CDROM_PARAMS[0]
-            && params.get("boot_order") == Some(ParamRef::Text(BootDevice::Cdrom.as_str()))
-            && !is_requested("boot_order");
-        let mut warning = format!(" - WARNING: ISO {iso} does not exist, so its drive is empty");
+        set(drive, empty);
+        let is_first =
+            |device: BootDevice| params.get("boot_order") == Some(ParamRef::Text(device.as_str()));
+        let boots = boot_device.is_some_and(is_first) && !is_requested("boot_order");
+        let kind = if drive == FLOPPY_PARAM { "Floppy" } else { "ISO" };
+        let mut warning =
+            format!(" - WARNING: {kind} {missing} does not exist, so its drive is empty");
         if boots {
             set("boot_order", BootDevice::Disk.as_str());
             warning.push_str(", and the guest boots from its disk");
