@@ -38,8 +38,11 @@ pub(crate) fn with_changes(
 
 /// Says why a setting that differs from its default cannot work on such an instance.
 fn find_obstacle(name: &str, template: DiskTemplate, hypervisor: HypervisorKind) -> Option<String> {
+    let takes_live_snapshots = matches!(hypervisor, HypervisorKind::Kvm | HypervisorKind::Fake);
     if name == "snapshot_schedule" && !template.has_snapshots() {
         Some(format!("disks of template {template} have no snapshots"))
+    } else if name == "snapshot_schedule" && !takes_live_snapshots {
+        Some(format!("hypervisor {hypervisor} cannot take a snapshot of a running guest"))
     } else if name.starts_with("limit_") && !hypervisor.has_rate_limits() {
         Some(format!("hypervisor {hypervisor} has no rate limits"))
     } else {

@@ -26,7 +26,7 @@ pub(crate) fn with_lvm() -> Fixture {
     fixture
 }
 
-pub(super) fn one_disk(disk_template: DiskTemplate, mut op: InstanceCreate) -> InstanceCreate {
+pub(crate) fn one_disk(disk_template: DiskTemplate, mut op: InstanceCreate) -> InstanceCreate {
     op.disks.truncate(1);
     InstanceCreate { disk_template, ..op }
 }

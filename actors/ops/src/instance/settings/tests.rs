@@ -64,6 +64,13 @@ fn a_setting_that_would_be_ignored_is_refused() {
     assert!(message.contains("snapshot_schedule must be none"), "{message}");
 }
 
+#[test]
+fn a_xen_guest_cannot_have_a_snapshot_schedule() {
+    let obstacle =
+        super::find_obstacle("snapshot_schedule", DiskTemplate::File, HypervisorKind::XenPvm);
+    assert!(obstacle.is_some_and(|reason| reason.contains("running guest")));
+}
+
 fn create_stopped(limit: &str) -> InstanceCreate {
     let settings = Some([(limit.to_owned(), "1M".to_owned())].into());
     InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), start: false, settings, ..diskless() }

@@ -1,18 +1,24 @@
 //! Tests of the snapshot opcodes, including interrupted and failed jobs.
 
+use gantry_model::config::DiskTemplate;
 use gantry_model::config::DiskTemplate::{File, Plain};
 use gantry_model::config::SNAPSHOTS_MAX;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::{STEPS_MAX, StepRecord, StepResult};
+use gantry_model::opcodes::InstanceCreate;
 use gantry_model::opcodes::OpCode;
+use gantry_model::params::HypervisorKind;
 use gantry_model::units::Timestamp;
 use serde_json::json;
 
 use crate::fixture::{Fixture, all_steps, completed_record};
-use crate::samples::disks::{convert, move_live, snapshot_op, with_snapshot, with_stopped};
+use crate::samples::disks::{
+    convert, move_live, one_disk, snapshot_op, with_snapshot, with_stopped,
+};
+use crate::samples::exports::with_kvm;
 use crate::samples::model::{modify, op};
-use crate::samples::{shutdown, startup};
+use crate::samples::{create, shutdown, startup};
 
 fn error_message(fixture: &Fixture, op: OpCode) -> String {
     fixture.check(&op).expect_err("refused").message
@@ -148,8 +154,17 @@ fn scheduled_op(verb: &str, name: &str) -> OpCode {
 
 /// `web1` runs, and has the scheduled snapshots `old` and `new`, of which it keeps one.
 fn with_schedule() -> Fixture {
-    let mut fixture = with_snapshot();
-    fixture.run(snapshot_op("TAKE", "new"));
+    let mut fixture = with_kvm();
+    let hypervisor = Some(HypervisorKind::Kvm);
+    fixture.run(InstanceCreate {
+        hypervisor,
+        start: false,
+        ..one_disk(DiskTemplate::File, create())
+    });
+    for name in ["old", "new"] {
+        fixture.seed += 1;
+        fixture.run(snapshot_op("TAKE", name));
+    }
     let mut snapshots = fixture.instance().snapshots.clone();
     snapshots[0].ctime = Timestamp(1);
     for snapshot in &mut snapshots {
