@@ -14,6 +14,7 @@ use gantry_model::rpc::calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::rpc::facts::{ALLOCATOR_TIMEOUT, Fact, FactQuery, Facts, REPOSITORY_TIMEOUT};
 use gantry_runtime::{AskOptions, Context, TimerHandle};
 use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId};
+use tokio::time::Instant;
 
 use super::{JobActor, JobUpdate, NODE_REPLY_TIMEOUT};
 use crate::context::MasterContext;
@@ -386,14 +387,8 @@ async fn send(
         (false, false) => CallEnd::Unknown(annotate(fault)),
     };
     let callee = context.system.remote::<CallNode>(node.into(), path);
-    let request = async {
-        match callee.ask_with(message.clone(), options.clone()).await {
-            Err(error) if is_stopping(&error) && wait_for_restart(&context, node).await => {
-                callee.ask_with(message, options).await
-            }
-            answer => answer,
-        }
-    };
+    let ask = || callee.ask_with(message.clone(), options.clone());
+    let request = ask_across_restart(ask, || answers(&context, node));
     let answer = tokio::select! {
         biased;
         answer = request => answer,
@@ -446,8 +441,32 @@ async fn confirm_power_off(context: &MasterContext, message: &CallNode) -> Resul
     Err(Fault::new(FaultCode::WrongState, "another attempt of the job has finished this step"))
 }
 
-/// Waits for a daemon that is shutting down; false if it does not restart.
-async fn wait_for_restart(context: &MasterContext, node: NodeUuid) -> bool {
+/// Sends a call again for as long as its daemon is shutting down, for at most
+/// [`NODE_REPLY_TIMEOUT`]. `answers` keeps it from waiting a whole timeout for a daemon that stays
+/// down. The old daemon answers too, because the actors that it has already keep running.
+async fn ask_across_restart<T, F, A>(
+    ask: impl Fn() -> F,
+    answers: impl Fn() -> A,
+) -> Result<T, AskError>
+where
+    F: Future<Output = Result<T, AskError>>,
+    A: Future<Output = bool>,
+{
+    let deadline = Instant::now() + NODE_REPLY_TIMEOUT;
+    loop {
+        let answer = ask().await;
+        if !answer.as_ref().is_err_and(is_stopping) || Instant::now() >= deadline {
+            return answer;
+        }
+        tokio::time::sleep(RESTART_RETRY_DELAY).await;
+        if !answers().await {
+            return answer;
+        }
+    }
+}
+
+/// Whether the node's daemon answers, possibly after its restart.
+async fn answers(context: &MasterContext, node: NodeUuid) -> bool {
     let agent = context.system.remote::<GatherFacts>(node.into(), node_path(node));
     retry_during_restart(|| agent.ask(GatherFacts { queries: Vec::new() }, NODE_REPLY_TIMEOUT))
         .await
@@ -551,6 +570,19 @@ mod tests {
         let ending =
             resend_until_answered(|| std::future::ready(ends.next().expect("sent too often")));
         ending.now_or_never().expect("nothing waits")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_is_sent_again_although_the_stopping_daemon_answers_other_requests() {
+        let n_attempts = std::cell::Cell::new(0);
+        let ask = || async {
+            if n_attempts.replace(n_attempts.get() + 1) < 3 {
+                Err(NotDelivered::Stopped("shutting down".into()).into())
+            } else {
+                Ok(())
+            }
+        };
+        ask_across_restart(ask, || async { true }).await.expect("the new daemon has it");
     }
 
     #[tokio::test(start_paused = true)]
