@@ -6,7 +6,8 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{
-    InstanceShutdown, InstanceStartup, JobStatus, OpCode, OpRequest, Precondition, SHUTDOWN_TIMEOUT,
+    InstanceMove, InstanceShutdown, InstanceStartup, JobStatus, OpCode, OpRequest, Precondition,
+    SHUTDOWN_TIMEOUT,
 };
 use gantry_model::units::Millis;
 use gantry_model::workflows::{
@@ -198,7 +199,7 @@ pub(super) fn check_departures(
         if last.error().is_some() {
             failed.push(*last);
             if let Some(op) = retry_opcode(input, instance, last).filter(|_| jobs.len() == 1) {
-                retries.warn(format!("  {} did not move; trying the other nodes", instance.name));
+                retries.warn(format!("  {} did not move; trying again", instance.name));
                 submit_departure(instance, op, &mut retries);
             }
         } else if is_up(input, instance) {
@@ -221,13 +222,20 @@ pub(super) fn check_departures(
 }
 
 /// The planner does not know whether a node has a guest's bridges, CPU features or files. A job
-/// without a target asks all nodes.
+/// without a target asks all nodes. A live move that had begun is repeated as it was, because the
+/// restart of a daemon ends it.
 fn retry_opcode(input: &StepInput, instance: &Instance, failed: &WorkflowJob) -> Option<OpCode> {
     let job = input.state.jobs.get(&failed.id)?;
-    let first = &job.ops.first()?.input.op;
+    let record = job.ops.first()?;
+    let first = &record.input.op;
+    let is_live = matches!(
+        first,
+        OpCode::InstanceMigrate(_) | OpCode::InstanceMove(InstanceMove { live: true, .. })
+    );
+    let was_interrupted = is_live && record.fault.as_ref().is_some_and(|fault| !fault.prerequisite);
     let retry = with_open_target(instance, first.clone());
     let is_safe = job.status() == JobStatus::Error && instance.unfinished_migration().is_none();
-    (is_safe && retry != *first).then_some(retry)
+    (is_safe && (retry != *first || was_interrupted)).then_some(retry)
 }
 
 /// Returns the instance if it is not yet as it was before it left.
