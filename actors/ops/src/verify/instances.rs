@@ -10,6 +10,7 @@ use gantry_model::tasks::TaskKind;
 use gantry_model::verify::{Code, DiskDefect, Problem, Remedy};
 
 use super::{Findings, Scope};
+use crate::steps::departures::describe_newest_backup;
 use crate::steps::policy::find_violations;
 
 pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
@@ -227,7 +228,9 @@ fn check_on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: 
             format!(
                 "run `gnt-node modify --offline no {node_name}` when the node is back; if it is \
                  lost, `gnt-instance shutdown --ignore-offline {name}` and `gnt-instance \
-                 recreate-disks -I hail {name}` make empty disks"
+                 recreate-disks -I hail {name}` make empty disks, and `gantry backup restore-disks \
+                 {name}` fills them ({})",
+                describe_newest_backup(scope.state, instance)
             )
         };
         let text = format!("instance lives on offline node {node_name}");

@@ -82,8 +82,8 @@ pub(super) fn is_on_dead_node(state: &ClusterState, instance: &Instance) -> bool
 /// Why an instance cannot move.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Obstacle {
-    #[error("its disks exist only on its node, which is offline; {backup}")]
-    LostDisks { backup: String },
+    #[error("its disks exist only on its node, which is offline")]
+    LostDisks,
     #[error("its disks are local, and are not to be copied")]
     CopyAvoided,
     #[error(transparent)]
@@ -138,7 +138,7 @@ fn check_can_copy(
     instance: &Instance,
 ) -> Result<(), Obstacle> {
     if is_on_dead_node(state, instance) {
-        Err(Obstacle::LostDisks { backup: describe_newest_backup(state, instance) })
+        Err(Obstacle::LostDisks)
     } else if stops == StopPolicy::AvoidCopies {
         Err(Obstacle::CopyAvoided)
     } else if let Some(obstacle) = copy::find_obstacle(instance) {
@@ -161,7 +161,7 @@ fn find_live_obstacle(
     reports.blocker(state, instance).map(Obstacle::from)
 }
 
-fn describe_newest_backup(state: &ClusterState, instance: &Instance) -> String {
+pub(crate) fn describe_newest_backup(state: &ClusterState, instance: &Instance) -> String {
     let successes = state.task_successes(instance.uuid).into_iter();
     let backups = successes.filter(|success| success.task == TaskKind::Backup);
     match backups.max_by_key(|success| success.at) {

@@ -53,7 +53,7 @@ pub(crate) fn move_opcode(
     })
 }
 
-/// The time to copy all of the guest's memory and local disks once.
+/// The time to copy all of the guest's memory, local disks and their snapshots once.
 pub(crate) fn estimate_duration(
     state: &ClusterState,
     instance: &Instance,
@@ -62,7 +62,8 @@ pub(crate) fn estimate_duration(
     let (Departure::Moves(planned), Some(cluster)) = (departure, &state.cluster) else {
         return Millis(0);
     };
-    let mut seconds = 1 + local_disk_mib(instance).div_ceil(ASSUMED_BANDWIDTH);
+    let n_copies = 1 + instance.snapshots.len() as u64;
+    let mut seconds = 1 + (n_copies * local_disk_mib(instance)).div_ceil(ASSUMED_BANDWIDTH);
     if planned.method == MoveMethod::Live {
         let bandwidth = match cluster.hvparams_of(instance).get("migration_bandwidth") {
             Some(ParamRef::Number(limit @ 1..)) => u64::from(limit),

@@ -7,7 +7,9 @@ use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::names::NodeName;
 use gantry_model::workflows::{Departure, DepartureRules, GuestMove, MoveMethod, StopPolicy};
 
-use super::method::{Reports, find_method, has_local_disks, is_on_dead_node};
+use super::method::{
+    Reports, describe_newest_backup, find_method, has_local_disks, is_on_dead_node,
+};
 use crate::steps::allocator::capacity::Capacity;
 use crate::steps::{cdrom, guest};
 
@@ -86,6 +88,10 @@ impl<'a> Planner<'a> {
         match planned {
             Ok(guest_move) => Departure::Moves(guest_move),
             Err(reason) if can_stop => Departure::Stops { reason },
+            Err(reason) if is_on_dead_node(self.state, instance) => {
+                let backup = describe_newest_backup(self.state, instance);
+                Departure::Stays { reason: format!("{reason}; {backup}") }
+            }
             Err(reason) => Departure::Stays { reason },
         }
     }
