@@ -10,10 +10,10 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{InstanceMigrate, NodeMigrate, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::workflows::{Departure, DepartureRules};
+use gantry_model::workflows::{Departure, DepartureRules, MoveMethod};
 
 use super::find;
-use crate::steps::allocator::{check_iallocator, node_queries};
+use crate::steps::allocator::{check_iallocator, is_external, node_queries};
 use crate::steps::departures::{Planner, Reports, sort_for_planning};
 use crate::steps::evacuation;
 use crate::steps::follow_ups::FollowUps;
@@ -55,6 +55,7 @@ impl LogicalUnit for NodeMigrate {
         // Ganeti's migrations know no soft limits.
         let rules = DepartureRules { ignore_soft_errors: true, ..DepartureRules::default() };
         let mut planner = Planner::new(state, Reports::Asked(facts), rules, &[node])?;
+        let is_allocator_external = is_external(self.iallocator.as_ref(), state);
         let mut plan = FollowUps::default();
         for instance in instances_on(state, node) {
             let departure = match self.target_node.as_ref().filter(|_| instance.secondary.is_none())
@@ -62,15 +63,23 @@ impl LogicalUnit for NodeMigrate {
                 Some(target) => planner.plan_to_node(instance, target),
                 None => planner.plan(instance),
             };
-            match departure {
+            let mut target_node = self.target_node.clone();
+            match &departure {
                 Departure::Moves(planned) if planned.copies_disks => {
-                    evacuation::add_move(&mut plan, state, instance, &planned);
+                    evacuation::add_move(&mut plan, state, instance, planned);
                     continue;
                 }
-                Departure::Moves(_) => {}
+                Departure::Moves(planned) => {
+                    let name = &instance.name;
+                    plan.lines.push(format!(" - INFO: Instance {name} {}", departure.summary()));
+                    // The job's allocator would look for memory, which a stopped one does not need.
+                    if planned.method == MoveMethod::Stopped && !is_allocator_external {
+                        target_node = Some(planned.target.clone());
+                    }
+                }
                 // It still gets a job, because clients only notice the failures of jobs.
                 Departure::Stops { reason } | Departure::Stays { reason } => {
-                    plan.lines.push(evacuation::stays_line(instance, &reason));
+                    plan.lines.push(evacuation::stays_line(instance, reason));
                 }
             }
             // A mirrored instance can only go to its secondary node.
@@ -78,8 +87,11 @@ impl LogicalUnit for NodeMigrate {
             plan.add(InstanceMigrate {
                 mode: self.mode,
                 live: self.live,
-                target_node: self.target_node.clone().filter(|_| can_go_anywhere),
-                iallocator: self.iallocator.clone().filter(|_| can_go_anywhere),
+                iallocator: self
+                    .iallocator
+                    .clone()
+                    .filter(|_| can_go_anywhere && target_node.is_none()),
+                target_node: target_node.filter(|_| can_go_anywhere),
                 ignore_ipolicy: self.ignore_ipolicy,
                 allow_runtime_changes: self.allow_runtime_changes,
                 allow_failover: !state.should_run(instance),

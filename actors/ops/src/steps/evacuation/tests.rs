@@ -87,6 +87,25 @@ fn the_recovery_of_a_dead_node_starts_what_it_can_and_lists_the_rest() {
     assert_eq!(run_all(&mut fixture, op), ["OP_INSTANCE_FAILOVER"]);
 }
 
+#[test]
+fn a_guest_that_fits_nowhere_is_listed_with_its_newest_backup() {
+    let mut fixture = with_movable();
+    fixture.unreachable.insert(node_id(2));
+    fixture.change_node(2, |node| node.offline = true);
+    fixture.info.memory_free.0 = 1;
+    let (_, text) = fixture.check_error(evacuate("primary-only"));
+    assert!(text.contains("too little memory; no backup of it is known"), "{text}");
+}
+
+#[test]
+fn a_stopped_instance_needs_no_memory_to_leave_with_the_migration_of_its_node() {
+    let mut fixture = with_movable();
+    fixture.run(shutdown());
+    fixture.info.memory_free.0 = 1;
+    run_all(&mut fixture, op("NODE_MIGRATE", json!({ "node_name": "node2" })));
+    assert_ne!(fixture.instance().primary, node_id(2));
+}
+
 // covers: S146 S147
 #[test]
 fn secondary_replicas_leave_a_node_too() {
