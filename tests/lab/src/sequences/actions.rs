@@ -188,8 +188,9 @@ pub(super) fn create(chooser: &mut Chooser<'_>) -> Option<Command> {
         network.map_or("--no-nics".to_owned(), |name| format!("--net 0:network={name},ip=pool"));
     let can_have_cd = model.has_iso && !chooser.site.is_simulated();
     let cdrom = if can_have_cd && chooser.rng.bool() { "--cdrom netinst" } else { "" };
+    let mib = chooser.site.disk_mib();
     let line = format!(
-        "instance add -t {template} -n {nodes} -s 8M -B memory=32 --no-start {source} {nic} \
+        "instance add -t {template} -n {nodes} -s {mib}M -B memory=32 --no-start {source} {nic} \
          {cdrom} {name}"
     );
     let instance = Instance { template, disks: vec![disk], network, ..Instance::default() };
@@ -358,14 +359,15 @@ fn toggle_protection(chooser: &mut Chooser<'_>) -> Option<Command> {
 fn grow(chooser: &mut Chooser<'_>) -> Option<Command> {
     let (name, instance) = chooser.any_instance()?;
     let index = chooser.rng.usize(..instance.disks.len());
-    Some(Command::new(format!("instance grow-disk {name} {index} 4M"), |_| {}).commuting())
+    let mib = chooser.site.disk_mib().div_ceil(2);
+    Some(Command::new(format!("instance grow-disk {name} {index} {mib}M"), |_| {}).commuting())
 }
 
 /// An idle guest would not answer a hotplug.
 fn add_disk(chooser: &mut Chooser<'_>) -> Option<Command> {
     let (name, _) =
         chooser.instance(|instance| !instance.is_running && instance.disks.len() < 3)?;
-    let line = format!("instance modify --disk add:size=8M {name}");
+    let line = format!("instance modify --disk add:size={}M {name}", chooser.site.disk_mib());
     Some(Command::new(line, move |model| model.instance(&name).disks.push(Disk::new())))
 }
 

@@ -178,7 +178,7 @@ impl<'a> Run<'a> {
         let Some((name, instance)) = chosen else { return Ok(()) };
         let index = rng.usize(..instance.disks.len());
         let erased = rng.choice(instance.disks[index].keys().copied()).filter(|_| rng.u8(..4) == 0);
-        let offset = erased.unwrap_or_else(|| rng.u64(1..32) << 18);
+        let offset = erased.unwrap_or_else(|| rng.u64(1..32) * (self.site.disk_mib() << 15));
         let word = erased.map_or_else(|| format!("word{}", rng.u32(..)), |_| String::new());
         self.record(format!("# write \"{word}\" to disk {index} of {name} at byte {offset}"));
         let (node, devices) = self.activate_disks(&name)?;

@@ -81,6 +81,11 @@ pub trait Site: Access {
         false
     }
 
+    /// The size of a new disk. LVM's extents have 4 MiB, and a simulation reads each byte often.
+    fn disk_mib(&self) -> u64 {
+        if self.is_simulated() { 1 } else { 8 }
+    }
+
     /// Kills the daemon of a node, and starts it again.
     fn crash_daemon(&mut self, node: usize);
 
