@@ -7,6 +7,7 @@ use gantry_runtime::simulate;
 use gantry_storage::conformance::bootable_image;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 use gantry_wire::Role;
+use serde_json::json;
 
 fn job(op: impl Into<OpRequest>) -> NewJob {
     NewJob { ops: vec![op.into()] }
@@ -85,5 +86,18 @@ fn a_reader_plans_only_with_what_is_in_the_configuration() {
             }
         }
         cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn the_plan_of_an_evacuation_says_what_happens_to_each_guest() {
+    simulate(async {
+        let cluster = SimCluster::new(9, 3).await;
+        let client = cluster.client();
+        client.run_ok(ops::mirrored(ops::create("web1", MachineNumber(2)), MachineNumber(3))).await;
+        let migrate = json!({ "OP_ID": "OP_NODE_MIGRATE", "node_name": "node2.example" });
+        let migrate = OpRequest::from_ganeti(&migrate).expect("a valid opcode");
+        let plan = client.plan(job(migrate)).await.expect("it can be planned");
+        assert_eq!(plan.ops[0].notes, ["INFO: Instance web1 moves live"]);
     });
 }

@@ -25,6 +25,9 @@ pub struct PlannedOp {
     pub changes: Vec<Change>,
     /// The titles of the opcodes that it would submit as further jobs.
     pub submits: Vec<String>,
+    /// What the job would report, such as the guests that cannot leave a node. Each line begins
+    /// with `INFO: ` or `WARNING: `. Empty for a user who has only some instances.
+    pub notes: Vec<String>,
 }
 
 /// A lock that an opcode would acquire.

@@ -263,6 +263,7 @@ pub(crate) async fn submit_job(call: &Call, NewJob { ops }: NewJob) -> ApiResult
         if !call.caller.rights.has(Right::List) {
             for op in &mut plan.ops {
                 op.nodes.clear();
+                op.notes.clear();
             }
         }
         // An instance takes its forwarded ports with it, and the change lists those of all others.

@@ -189,6 +189,7 @@ fn build_op_plan(
         steps: steps.iter().map(|step| describe_step(step, before)).collect(),
         changes,
         submits: submits.collect(),
+        notes: steps.iter().flat_map(Step::notes).map(str::to_owned).collect(),
     };
     Ok((plan, after))
 }

@@ -35,6 +35,9 @@ pub struct OpPlan {
     pub changes: Vec<PlannedChange>,
     /// The jobs that it would submit, without hidden parameters.
     pub submits: Vec<NewJob>,
+    /// The information and warnings that it would write to the job's log, such as what happens to
+    /// each guest of a node. Each begins with `INFO: ` or `WARNING: `.
+    pub notes: Vec<String>,
 }
 
 /// A lock that an opcode would acquire.

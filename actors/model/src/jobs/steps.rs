@@ -290,6 +290,13 @@ impl Step {
         self
     }
 
+    /// The lines of its log message that inform or warn, without those that report progress.
+    pub fn notes(&self) -> impl Iterator<Item = &str> {
+        let lines = self.log_message.iter().flat_map(|message| message.lines());
+        let marked = lines.filter_map(|line| line.strip_prefix(" - "));
+        marked.filter(|note| note.starts_with("INFO: ") || note.starts_with("WARNING: "))
+    }
+
     /// Whether the step must be rolled back when its opcode fails with `fault`.
     #[must_use]
     pub fn is_undone_after(&self, fault: &Fault) -> bool {

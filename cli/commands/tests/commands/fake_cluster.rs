@@ -478,6 +478,7 @@ fn plan(request: &PlanJob) -> Result<Bytes, AskError> {
     let ops = request.job.ops.iter().map(|op_request| OpPlan {
         summary: op_request.op.summary(),
         submits: Vec::new(),
+        notes: Vec::new(),
         locks: vec![
             vec![lock("cluster/BGL", LockMode::Shared), lock("instance/web1", LockMode::Exclusive)],
             vec![lock("node-res/1", LockMode::Exclusive)],

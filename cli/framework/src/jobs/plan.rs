@@ -56,6 +56,9 @@ fn format_plan(plan: &JobPlan) -> Vec<String> {
             let ops = op.submits.iter().flat_map(|job| &job.ops);
             push_section(&mut lines, "Jobs", ops.map(|request| format_follow_up(&request.op)));
         }
+        if !op.notes.is_empty() {
+            push_section(&mut lines, "Notes", op.notes.iter().map(|note| escape_controls(note)));
+        }
     }
     lines.push("Nothing was submitted.".to_owned());
     lines

@@ -38,6 +38,13 @@ const Steps = ({ op }: { op: PlannedOp }) => (
         </li>
       ))}
     </ol>
+    {op.notes.length > 0 && (
+      <ul aria-label="Notes">
+        {op.notes.map((note, index) => (
+          <li key={index}>{note.replace(/^INFO: /, "").replace(/^WARNING: /, "Warning: ")}</li>
+        ))}
+      </ul>
+    )}
     <div className="effects">
       <Changes changes={op.changes} />
     </div>

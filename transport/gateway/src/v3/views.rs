@@ -133,6 +133,7 @@ fn planned_op(plan: OpPlan) -> api::PlannedOp {
         steps: plan.steps.into_iter().map(planned_step).collect(),
         changes: plan.changes.into_iter().map(change).collect(),
         submits: submitted.map(|request| titles::of_opcode(&request.op.summary())).collect(),
+        notes: plan.notes,
     }
 }
 
