@@ -6,7 +6,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -62,12 +62,14 @@ impl FreezeDetector {
 
 /// Starts the task without which an idle daemon would seem to have been frozen.
 pub(crate) fn watch_for_freezes(system: &System, env: &Arc<NodeEnv>) {
-    let env = Arc::clone(env);
+    // A sleeping task must not keep the journal open after the node has stopped.
+    let env = Arc::downgrade(env);
     system.supervise("freezes", move || {
-        let env = Arc::clone(&env);
+        let env = Weak::clone(&env);
         async move {
-            while !env.is_closing() {
+            while let Some(env) = env.upgrade().filter(|env| !env.is_closing()) {
                 env.fencing.freezes.tick();
+                drop(env);
                 tokio::time::sleep(TICK_INTERVAL).await;
             }
         }
