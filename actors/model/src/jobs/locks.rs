@@ -101,6 +101,12 @@ impl LockName {
         Self { level: LockLevel::Cluster, member: LockMember::One(format!("repository:{name}")) }
     }
 
+    /// An image of the cluster, existing or not.
+    #[must_use]
+    pub fn image(name: &str) -> Self {
+        Self { level: LockLevel::Cluster, member: LockMember::One(format!("image:{name}")) }
+    }
+
     /// A network and its addresses.
     #[must_use]
     pub fn network(network: NetworkUuid) -> Self {

@@ -9,6 +9,7 @@ use gantry_model::config::images::{Image, ImageChange, ImageKind};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::ImageRemove;
 use gantry_model::params::HypervisorKind;
@@ -24,7 +25,7 @@ impl LogicalUnit for ImageRemove {
     type Plan = Vec<Step>;
 
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
-        Ok(one_stage([]))
+        Ok(one_stage([(LockName::image(self.image_name.as_str()), LockMode::Exclusive)]))
     }
 
     /// The queries find out which nodes are reachable, and which guests have an ISO in a drive.

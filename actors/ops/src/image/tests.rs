@@ -21,6 +21,16 @@ fn remove() -> OpCode {
 }
 
 #[test]
+fn an_image_is_not_removed_during_a_reinstallation_from_it() {
+    let fixture = Fixture::with_instance();
+    let fields = json!({ "instance_name": "web1", "os_type": "image:debian" });
+    for (op, mode) in [(op("INSTANCE_REINSTALL", fields), "Shared"), (remove(), "Exclusive")] {
+        let locks = fixture.locks(op).concat();
+        assert!(locks.iter().any(|lock| lock.contains("image:debian") && lock.contains(mode)));
+    }
+}
+
+#[test]
 fn concurrent_adds_of_the_same_name_add_only_one_image() {
     assert!(lose_race(Fixture::new(), add(), add()).contains("image debian already exists"));
 }

@@ -14,6 +14,7 @@ use gantry_model::config::{AdminState, Cluster, Disk, DiskDamage, Instance, Node
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall, PARAMETER_DEFAULT,
@@ -89,8 +90,13 @@ impl LogicalUnit for InstanceReinstall {
         check_new_image(&self.osparams)
     }
 
+    /// Also locks the image, whose removal would leave the disk partly overwritten.
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        guest::instance_lock(state, &self.instance_name)
+        let instance = guest::find(state, &self.instance_name)?;
+        let image = image_name_of(self.os_type.as_ref().unwrap_or(&instance.os));
+        let image_lock = image.map(|name| (LockName::image(name), LockMode::Shared));
+        let instance_lock = (LockName::instance(&self.instance_name), LockMode::Exclusive);
+        Ok(crate::one_stage(image_lock.into_iter().chain([instance_lock])))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
