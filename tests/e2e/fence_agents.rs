@@ -90,7 +90,8 @@ fn a_frozen_node_is_switched_off_and_its_instance_fails_over() {
     cluster.wait_for_exit(2);
     eventually("the failover", || {
         let row = cluster.run_line("instance list --no-headers --separator=: -o pnode,status");
-        (row.trim() == "node1.t:running").then_some(())
+        // Both have the host's free memory, which varies.
+        ["node1.t:running", "node3.t:running"].contains(&row.trim()).then_some(())
     });
     assert_eq!(controller.read("power").trim(), "0");
     wait_for_finding(&cluster, "ENODEFENCED");
