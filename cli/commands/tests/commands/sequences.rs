@@ -114,7 +114,6 @@ impl Access for Simulation {
 
     fn start(&self, slot: usize, line: &str) {
         let command = run_command(self.session.clone(), line.to_owned());
-        #[expect(clippy::disallowed_methods, reason = "`wait` passes a panic on")]
         self.started[slot].replace(Some(self.tasks.spawn_local(command)));
     }
 

@@ -196,7 +196,7 @@ impl NicBuilder<'_> {
             }
             match network {
                 Some(network) => {
-                    self.address_rules().check_in_network(network, Address(ip), others)?
+                    self.address_rules().check_in_network(network, Address(ip), others)?;
                 }
                 None if self.conflicts_check => self.check_without_network(&nic, ip)?,
                 None => {}
