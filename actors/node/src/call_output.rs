@@ -14,7 +14,7 @@ use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_runtime::{Actor, Protocol};
 use tokio::time::Instant;
 
-use crate::actors::services::ActorHandle;
+use crate::services::handle::ActorHandle;
 
 /// Maximum number of lines between two fetches. The cluster keeps a job's log for weeks.
 const LINES_MAX: usize = 40;
@@ -157,7 +157,9 @@ mod tests {
     use gantry_runtime::{Platform, System, simulate};
 
     use super::*;
-    use crate::actors::services::testing::{kill, new_system, path};
+    use crate::services::testing::kill;
+    use crate::services::testing::new_system;
+    use crate::services::testing::path;
 
     const WEB: InstanceUuid = InstanceUuid(uuid::Uuid::nil());
 

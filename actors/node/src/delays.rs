@@ -19,7 +19,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use crate::actors::services::ActorHandle;
+use crate::services::handle::ActorHandle;
 
 /// How long a listener waits for its delay, which starts within milliseconds once its job is in the
 /// Raft log. A lower value makes a slow master's delay bind its socket again; a higher one only
@@ -182,7 +182,9 @@ mod tests {
     use gantry_runtime::{Platform, RealConfig, System};
 
     use super::*;
-    use crate::actors::services::testing::{kill, new_system, path};
+    use crate::services::testing::kill;
+    use crate::services::testing::new_system;
+    use crate::services::testing::path;
 
     const LONG: Duration = Duration::from_secs(600);
 

@@ -19,18 +19,22 @@ use gantry_storage::{Content, StorageRegistry};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::actors::StorageActors;
-use crate::actors::hypervisor::HypervisorActors;
-use crate::actors::services::{ActorHandle, BackupsActor, DownloadsActor, Supervisor, Transfers};
-use crate::config::{Membership, NodeConfig};
+use crate::agent::config::{Membership, NodeConfig};
+use crate::backup::actor::BackupsActor;
 use crate::delays::DelaySockets;
 use crate::facts::{LastMeasurement, SentTables};
 use crate::failpoints::CrashPoints;
 use crate::fencing::NodeFencing;
+use crate::hypervisor::HypervisorActors;
+use crate::image::downloads::DownloadsActor;
 use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
-use crate::master_ip::MasterAddress;
+use crate::master_ip::address::MasterAddress;
 use crate::scripts::Scripts;
+use crate::services::handle::ActorHandle;
+use crate::services::supervisor::Supervisor;
+use crate::storage::StorageActors;
+use crate::transfers::Transfers;
 
 /// How long a node call waits for a slot in the disk pool. A flush takes milliseconds and is shared
 /// by several calls, so only a hung disk exceeds this. A lower value fails jobs on a brief disk
@@ -95,11 +99,11 @@ pub(crate) struct NodeEnv {
     /// The actor whose children download images.
     pub(crate) downloads: ActorHandle<DownloadsActor>,
     /// The actor that owns the nftables tables. Only nodes with KVM have it.
-    pub(crate) firewall: ActorHandle<crate::firewall::FirewallActor>,
+    pub(crate) firewall: ActorHandle<crate::network::firewall::FirewallActor>,
     /// The actor that sets up the private networks.
-    pub(crate) networks: ActorHandle<crate::networks::NetworksActor>,
+    pub(crate) networks: ActorHandle<crate::network::private::NetworksActor>,
     /// The actor that has the connections of clients to displays and guests.
-    pub(crate) tunnels: ActorHandle<crate::actors::services::TunnelsActor>,
+    pub(crate) tunnels: ActorHandle<crate::instance::tunnels::TunnelsActor>,
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     /// The nodes that the last health check could not connect to.

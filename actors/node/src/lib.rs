@@ -8,41 +8,46 @@
 //! The agent does not read the cluster configuration, because each call carries everything that it
 //! needs. The master makes all decisions. Hypervisors and storage backends live in other crates.
 
-mod actors;
 mod agent;
+mod backup;
 mod bulk;
 mod call_output;
 mod calls;
-mod config;
-mod console;
+mod commands;
 mod delays;
+mod disk;
 mod env;
+mod export;
 mod facts;
 mod failpoints;
 mod faults;
-pub mod feed;
 mod fencing;
-mod firewall;
-mod health_check;
+mod health;
+mod hypervisor;
+mod image;
+mod instance;
 pub mod journal;
 mod machine;
 mod master_ip;
-mod metadata;
-mod networks;
+mod migration;
+mod network;
+mod os_script;
+mod power;
+mod reports;
 mod scripts;
-mod shell;
+mod services;
 mod storage;
-mod transfer;
-mod usage;
+mod transfers;
 
+pub use agent::config::{JOURNAL_FILE, Membership, NodeConfig};
 pub use agent::{ADOPT_TIMEOUT, NodeAgent, PlatformBlocking, StartError};
-pub use config::{JOURNAL_FILE, Membership, NodeConfig};
-pub use console::{CONSOLE_RING_BYTES, ConsoleRing};
 pub use failpoints::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};
 pub use fencing::MIGRATIONS_TIMEOUT;
-pub use firewall::Ruleset;
+pub use instance::console::{CONSOLE_RING_BYTES, ConsoleRing};
 pub use machine::{FixedMachine, Machine, ThisMachine};
-pub use master_ip::MasterAddress;
+pub use master_ip::address::MasterAddress;
+pub use network::firewall::Ruleset;
+pub use reports::feed;
 pub use scripts::{
     FakeRuns, FakeScripts, RestrictedCommandError, Script, ScriptDirectories, Scripts,
 };

@@ -16,9 +16,9 @@ use tracing::Instrument as _;
 
 use super::deadline::with_deadline_handle;
 use super::flow::{CallEnd, perform, roll_back_dropped};
-use super::report_wait::PendingReport;
 use crate::env::NodeEnv;
 use crate::fencing::run_while_awaited;
+use crate::reports::wait::PendingReport;
 
 /// The maximum number of calls that may wait at one actor. The master sends one call at a time per
 /// job, and locks keep most jobs apart, so a guest has one or two, and a node has one per running

@@ -10,7 +10,7 @@ use gantry_model::rpc::report::{GuestState, NodeInfo};
 use gantry_model::units::MiB;
 use tokio::time::Instant;
 
-use crate::feed::KnownGuests;
+use crate::reports::feed::KnownGuests;
 
 /// A node with fewer guests is always measured, which takes about a millisecond. A higher value
 /// slows down the starts on larger nodes.

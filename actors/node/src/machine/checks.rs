@@ -9,7 +9,7 @@ use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 use gantry_model::verify::{Code, HealthCheck, Problem};
 use nix::unistd::{AccessFlags, access};
 
-use crate::storage::images::ImageFiles;
+use crate::image::files::ImageFiles;
 
 /// The free space that the state directory needs. With less, the next snapshot of a large cluster's
 /// state may not fit. A higher limit would complain about small system disks.

@@ -1,7 +1,216 @@
-//! This node's files and records for disks, images and exports.
+//! The storage actor, at `/node/<uuid>/storage/<template>`.
 
-pub(crate) mod disk_links;
-pub(crate) mod exports;
-pub(crate) mod images;
+mod capacity;
+mod command;
+mod guarded;
+mod handle;
+mod health;
+mod queue;
 pub(crate) mod replicas;
-pub(crate) mod uploads;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_model::config::Volume;
+use gantry_model::errors::Fault;
+use gantry_runtime::{Actor, Context, Protocol, System, TimerHandle};
+use gantry_storage::Storage as _;
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use self::capacity::Capacity;
+pub(crate) use self::command::{Admission, Release};
+use self::command::{Command, Progress};
+pub(crate) use self::guarded::GuardedStorage;
+pub(crate) use self::handle::StorageActors;
+use self::health::HealthChecks;
+pub(crate) use self::health::unresponsive_problem;
+use self::queue::{CommandQueue, Event};
+use self::replicas::{ReplicaReporter, Trigger};
+use crate::agent::activate::activate_disk;
+use crate::agent::refs::ActorRefs;
+use crate::disk::actor::{Attachment, DiskActor};
+use crate::env::NodeEnv;
+
+/// How often waiting commands are reconsidered while nothing else happens, because the command that
+/// they wait for may have become stuck. A longer interval delays their refusal.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a storage actor inherits from the one that failed before it.
+#[derive(Default)]
+struct InheritedState {
+    /// Commands keep running when the actor fails, and the backend's tool cannot list them.
+    queue: CommandQueue,
+    is_watching_replicas: bool,
+}
+
+/// Owns one storage backend of this node: its capacity figures, its health, the reports about its
+/// replicas, and the decision when each of its commands may start.
+///
+/// The commands themselves run concurrently, in the tasks of their callers. After a crash the actor
+/// still knows which commands are running, and asks the backend for everything else again.
+pub(crate) struct StorageActor {
+    env: Arc<NodeEnv>,
+    refs: Arc<ActorRefs>,
+    /// The backend, for the actor's own commands.
+    storage: GuardedStorage,
+    inherited: Arc<Mutex<InheritedState>>,
+    recheck_timer: Option<TimerHandle>,
+    capacity: Capacity,
+    health_checks: HealthChecks,
+    /// `None` if the backend's disks have no replicas.
+    replicas: Option<Rc<ReplicaReporter>>,
+}
+
+impl StorageActor {
+    /// Returns the factory of the actor for `storage`.
+    fn factory(
+        system: System,
+        env: Arc<NodeEnv>,
+        refs: Arc<ActorRefs>,
+        storage: GuardedStorage,
+    ) -> impl Fn() -> Self + Send + 'static {
+        let inherited = Arc::new(Mutex::new(InheritedState::default()));
+        move || {
+            let replicas = storage.capabilities().mirror.is_some().then(|| {
+                Rc::new(ReplicaReporter::new(system.clone(), Arc::clone(&env), storage.clone()))
+            });
+            Self {
+                env: Arc::clone(&env),
+                refs: Arc::clone(&refs),
+                storage: storage.clone(),
+                inherited: Arc::clone(&inherited),
+                recheck_timer: None,
+                capacity: Capacity::default(),
+                health_checks: HealthChecks::default(),
+                replicas,
+            }
+        }
+    }
+
+    /// Answers when `command` may start, or is refused.
+    fn admit(
+        &mut self,
+        command: Command,
+        reply: oneshot::Sender<Admission>,
+        ctx: &mut Context<Self>,
+    ) {
+        self.inherited.lock().queue.push(command, reply);
+        self.drive_queue(ctx);
+    }
+
+    fn drive_queue(&mut self, ctx: &mut Context<Self>) {
+        let events = self.inherited.lock().queue.step(Instant::now());
+        for event in events {
+            match event {
+                Event::Started(progress) => follow_command(progress, ctx),
+                Event::Attachment(disk, attachment) => {
+                    self.report_attachment(&disk, attachment, ctx);
+                }
+                Event::Release(release) => {
+                    let disk = release.disk.clone();
+                    self.notify_disk(&disk, ctx, move |actor, ctx| actor.release(release, ctx));
+                }
+            }
+        }
+        if self.recheck_timer.is_none() && self.inherited.lock().queue.has_waiting() {
+            self.recheck_timer = Some(ctx.after(RECHECK_INTERVAL, |actor, ctx| {
+                actor.recheck_timer = None;
+                actor.drive_queue(ctx);
+            }));
+        }
+    }
+
+    fn report_attachment(&self, disk: &Volume, attachment: Attachment, ctx: &Context<Self>) {
+        let uuid = disk.uuid;
+        if attachment.is_in_use() {
+            return self.notify_disk(disk, ctx, move |actor, ctx| {
+                actor.record_attachment(uuid, attachment, ctx);
+            });
+        }
+        // The disk may have had another index when it was attached.
+        for actor in self.refs.disks_of(disk.instance) {
+            // An actor that has stopped has no record to update.
+            let _stopped =
+                actor.act(move |actor, ctx| actor.record_attachment(uuid, attachment, ctx));
+        }
+    }
+
+    /// Runs `callback` in the actor of `disk`, and spawns that actor if necessary.
+    fn notify_disk<F>(&self, disk: &Volume, ctx: &Context<Self>, callback: F)
+    where
+        F: FnOnce(&mut DiskActor, &mut Context<DiskActor>) + Send + 'static,
+    {
+        if self.env.is_closing() {
+            return;
+        }
+        let actor = activate_disk(ctx.system(), &self.env, &self.refs, disk.instance, disk.index);
+        if let Err(error) = actor.and_then(|actor| actor.act(callback)) {
+            tracing::debug!(disk = %disk.uuid, %error, "could not notify a disk actor");
+        }
+    }
+
+    /// Starts reporting the changes of replicas, unless the actor does so already.
+    fn watch_replicas(&mut self, ctx: &mut Context<Self>) {
+        let was_watching = std::mem::replace(&mut self.inherited.lock().is_watching_replicas, true);
+        if !was_watching {
+            self.spawn_replica_watch(ctx);
+        }
+    }
+
+    fn spawn_replica_watch(&self, ctx: &mut Context<Self>) {
+        if let Some(replicas) = self.replicas.clone() {
+            ctx.spawn_then(async move { replicas.watch().await }, |_, (), _| {});
+        }
+    }
+
+    /// Reports the replicas now. Gives up when the caller stops waiting.
+    fn report_replicas(
+        &self,
+        trigger: Trigger,
+        mut reply: oneshot::Sender<Result<(), Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let Some(replicas) = self.replicas.clone() else {
+            let _unwanted = reply.send(Ok(()));
+            return;
+        };
+        let report = async move {
+            let result = tokio::select! {
+                biased;
+                () = reply.closed() => return,
+                result = replicas.report(trigger) => result,
+            };
+            let _unwanted = reply.send(result);
+        };
+        ctx.spawn_then(report, |_, (), _| {});
+    }
+}
+
+/// Drives the queue again when a command has ended.
+fn follow_command(mut progress: watch::Receiver<Progress>, ctx: &mut Context<StorageActor>) {
+    let ended = async move { while progress.changed().await.is_ok() {} };
+    ctx.spawn_then(ended, |actor, (), ctx| actor.drive_queue(ctx));
+}
+
+impl Actor for StorageActor {
+    const KIND: &'static str = "storage";
+
+    /// Only the actors of this node talk to this one, through [`StorageActors`].
+    fn protocol() -> Protocol<Self> {
+        Protocol::new()
+    }
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        let running = self.inherited.lock().queue.running_commands();
+        for progress in running {
+            follow_command(progress, ctx);
+        }
+        self.drive_queue(ctx);
+        if self.inherited.lock().is_watching_replicas {
+            self.spawn_replica_watch(ctx);
+        }
+    }
+}

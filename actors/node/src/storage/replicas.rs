@@ -12,10 +12,10 @@ use gantry_storage::{Mirror, ObservedReplica, StorageError};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
-use crate::actors::GuardedStorage;
-use crate::actors::hypervisor::GUEST_TIMEOUT;
+use super::GuardedStorage;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
+use crate::hypervisor::GUEST_TIMEOUT;
 
 /// How often running replicas are inspected. A fenced guest pauses this much longer when its link
 /// fails, and any other guest writes to one replica for this long before the master knows.

@@ -1,0 +1,299 @@
+//! Opens and closes the disks that a backup reads or a restore writes.
+
+use std::fs::File;
+use std::io::Read;
+
+use gantry_backup::{
+    BackupMetadata, BackupOperation, BaseBackup, CreateOperation, DiskSource, FilePrefix,
+    NbdSource, OpenRepository, Source,
+};
+use gantry_hv::{
+    FleecingDisk, FleecingExports, FleecingRequest, Freeze, Hypervisor, QuiesceReason,
+};
+use gantry_model::config::{CaptureMode, Volume};
+use gantry_model::errors::Fault;
+use gantry_model::ids::ImageUuid;
+use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup};
+use gantry_wire::ErrorChain;
+
+use super::checkpoints::{self, CheckpointedDisk};
+use crate::backup;
+use crate::disk::transfer::{Failure, attach_as_device, run_disk_io};
+use crate::disk::{await_closed, find_hypervisor_using};
+use crate::env::NodeEnv;
+use crate::image::files::ImageFiles;
+use crate::instance::{detach_all, hypervisor};
+use crate::migration::live_copy::release_guest;
+
+const ERROR_CONTEXT: &str = "reach the guest";
+
+/// Size limit for the firmware's disks, which are read into memory. They have only a few MiB.
+const FIRMWARE_BYTES_MAX: u64 = 64 << 20;
+
+fn to_failure(fault: Fault) -> Failure {
+    fault.one_line().into()
+}
+
+/// Scratch files are stored next to the images, because the journal's file system must not fill up.
+pub(crate) fn scratch_files(env: &NodeEnv, id: uuid::Uuid) -> ImageFiles {
+    ImageFiles::new(&env.state_dir, ImageUuid(id))
+}
+
+pub(crate) fn uses_scratch(action: &BackupAction) -> bool {
+    reads_guest(action) || matches!(action, BackupAction::Live(_))
+}
+
+fn reads_guest(action: &BackupAction) -> bool {
+    matches!(action, BackupAction::Create(new) if matches!(new.reads, BackupSource::Guest(_)))
+}
+
+pub(crate) async fn check_scratch(env: &NodeEnv) -> Result<(), Failure> {
+    let files = scratch_files(env, uuid::Uuid::nil());
+    let checked = run_disk_io(env, move || files.check_reserve()).await;
+    checked.map_err(|error| {
+        format!("there is no space for the data that the guest overwrites: {error}").into()
+    })
+}
+
+pub(crate) async fn open_disk_read_only(env: &NodeEnv, disk: &Volume) -> Result<File, Failure> {
+    open_disk(env, disk, false).await
+}
+
+pub(super) async fn open_disk_writable(env: &NodeEnv, disk: &Volume) -> Result<File, Failure> {
+    open_disk(env, disk, true).await
+}
+
+async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Result<File, Failure> {
+    let device = attach_as_device(&*env.storage.get(disk.template())?, disk).await?;
+    let open = move || {
+        let file = File::options().read(true).write(writes).open(device)?;
+        if writes {
+            gantry_host::fs::file_locks::lock_for_writing(&file)?;
+        }
+        // Another node may have written to the disk since this node last read it.
+        gantry_host::fs::sparse::drop_cache(&file).map(|()| file)
+    };
+    run_disk_io(env, open).await
+}
+
+/// Quiesces the guest while the fleecing images are opened and the firmware's disks are read. After
+/// a failure, the caller must resume the guest.
+async fn capture(
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
+    new: &NewBackup,
+    request: &FleecingRequest<'_>,
+    firmware: Vec<File>,
+) -> Result<(Freeze, FleecingExports, Vec<Vec<u8>>), Failure> {
+    let frozen = hypervisor.quiescer()?.quiesce(new.instance, QuiesceReason::Snapshot).await?;
+    let images = hypervisor.fleecing()?.open(new.instance, request).await?;
+    let read = |file: File| {
+        let mut content = Vec::new();
+        gantry_host::fs::sparse::drop_cache(&file)?;
+        file.take(FIRMWARE_BYTES_MAX).read_to_end(&mut content).map(|_| content)
+    };
+    let reading =
+        run_disk_io(env, move || firmware.into_iter().map(read).collect::<std::io::Result<_>>());
+    let contents = reading.await?;
+    hypervisor.quiescer()?.release(new.instance).await?;
+    Ok((frozen, images, contents))
+}
+
+async fn open_fleecing_sources(
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
+    new: &NewBackup,
+    series: &str,
+    base: &BaseBackup,
+) -> Result<(Freeze, Vec<DiskSource>), Failure> {
+    // An earlier attempt may have left the guest paused, and stale fleecing images.
+    release_guest(hypervisor, new.instance, &[]).await?;
+    let mut fleeced = Vec::new();
+    let mut firmware = Vec::new();
+    let mut sources = Vec::new();
+    let full_source =
+        |uuid, source: Box<dyn Source>| DiskSource { uuid, source, is_incremental: false };
+    for (uuid, disk) in &new.disks {
+        if disk.firmware.is_some() {
+            firmware.push((*uuid, open_disk_read_only(env, disk).await?));
+        } else if find_hypervisor_using(env, disk, ERROR_CONTEXT)
+            .await
+            .map_err(to_failure)?
+            .is_some()
+        {
+            let since = base.incremental_base(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
+            fleeced.push(FleecingDisk { disk: *uuid, since });
+        } else {
+            // The disk was added without hotplug, so the guest does not use it.
+            sources.push(full_source(*uuid, Box::new(open_disk_read_only(env, disk).await?)));
+        }
+    }
+    let files = scratch_files(env, new.instance.0);
+    let scratch = files.path("scratch");
+    let mark = new.id.to_string();
+    run_disk_io(env, move || files.create("scratch")).await?;
+    let request = FleecingRequest { series, checkpoint: &mark, scratch: &scratch, disks: &fleeced };
+    let (ids, firmware): (Vec<_>, _) = firmware.into_iter().unzip();
+    let (frozen, images, contents) = capture(env, hypervisor, new, &request, firmware).await?;
+    sources.extend(
+        ids.into_iter().zip(contents).map(|(id, content)| full_source(id, Box::new(content))),
+    );
+    for (FleecingDisk { disk, .. }, bitmap) in fleeced.into_iter().zip(images.bitmaps) {
+        let socket = images.socket.clone();
+        let is_incremental = bitmap.is_some();
+        let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
+        let source = Box::new(
+            run_disk_io(env, connect).await?.with_aligned_reads(images.read_boundary_bytes),
+        );
+        sources.push(DiskSource { uuid: disk, source, is_incremental });
+    }
+    sources.sort_by_key(|source| new.disks.iter().position(|(uuid, _)| *uuid == source.uuid));
+    Ok((frozen, sources))
+}
+
+/// Checkpoints the disks of a running guest, atomically if the hypervisor can quiesce the guest.
+async fn open_checkpoint_sources(
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
+    new: &NewBackup,
+    base: &BaseBackup,
+    warnings: &mut Vec<String>,
+) -> Result<(Freeze, Vec<DiskSource>), Failure> {
+    release_guest(hypervisor, new.instance, &[]).await?;
+    let mut disks = Vec::new();
+    let mut sources = Vec::new();
+    let mut frozen = Freeze::NotTried;
+    for (uuid, disk) in &new.disks {
+        disks.push(CheckpointedDisk::prepare(env, new, base, *uuid, disk).await?);
+    }
+    match hypervisor.quiescer() {
+        Ok(quiesce) => frozen = quiesce.quiesce(new.instance, QuiesceReason::Snapshot).await?,
+        Err(_) if disks.len() > 1 => warnings.push(format!(
+            "The disks are captured at different times, because {} cannot quiesce guests",
+            hypervisor.kind()
+        )),
+        Err(_) => {}
+    }
+    for disk in &disks {
+        disk.create_checkpoint(env, new).await?;
+    }
+    release_guest(hypervisor, new.instance, &[]).await?;
+    for disk in disks {
+        sources.push(disk.open(env, new, warnings).await?);
+    }
+    Ok((frozen, sources))
+}
+
+/// Opens a disk that nothing writes to. A checkpoint is only an optimization here, so a full pool
+/// must not fail the backup.
+async fn open_idle_source(
+    env: &NodeEnv,
+    new: &NewBackup,
+    base: &BaseBackup,
+    uuid: gantry_model::ids::DiskUuid,
+    disk: &Volume,
+    warnings: &mut Vec<String>,
+) -> Result<DiskSource, Failure> {
+    let has_checkpoints = env.storage.get(disk.template())?.capabilities().checkpoints.is_some();
+    if has_checkpoints && new.reads == BackupSource::Disks {
+        let checkpointed = CheckpointedDisk::prepare(env, new, base, uuid, disk).await?;
+        let Err(error) = checkpointed.create_checkpoint(env, new).await else {
+            return checkpointed.open(env, new, warnings).await;
+        };
+        warnings.push(format!("All of disk {} is read: {}", disk.index, ErrorChain(&*error)));
+    }
+    let length_max = if new.has_padding { disk.size.bytes() } else { u64::MAX };
+    let source = Box::new(FilePrefix(open_disk_read_only(env, disk).await?, length_max));
+    Ok(DiskSource { uuid, source, is_incremental: false })
+}
+
+/// Starts a backup. Returns `None` if an earlier attempt has completed it.
+pub(crate) async fn begin(
+    env: &NodeEnv,
+    repository: OpenRepository,
+    new: &NewBackup,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Box<dyn BackupOperation>>, Failure> {
+    let name = new.name.clone();
+    let id = new.id;
+    let full = new.full;
+    let find = move || {
+        let base =
+            (!repository.has(&name, id)?).then(|| BaseBackup::find(&repository, &name, id, full));
+        Ok(base.transpose()?.map(|base| (repository, base)))
+    };
+    let Some((repository, base)) = backup::run_repository_io(env, find).await? else {
+        return Ok(None);
+    };
+    warnings.extend(base.warning.clone());
+    let mut capture = new.reads.capture_mode();
+    let mut sources = Vec::new();
+    if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
+        let hypervisor = hypervisor(env, kind, ERROR_CONTEXT).map_err(to_failure)?;
+        let frozen;
+        (frozen, sources) = match new.reads {
+            BackupSource::Checkpoints(_) => {
+                open_checkpoint_sources(env, &*hypervisor, new, &base, warnings).await?
+            }
+            _ => {
+                open_fleecing_sources(env, &*hypervisor, new, &repository.id().to_string(), &base)
+                    .await?
+            }
+        };
+        match frozen {
+            Freeze::Frozen => capture = CaptureMode::Frozen,
+            Freeze::Failed(reason) => {
+                warnings.push(format!("The file systems were not frozen: {reason}"));
+            }
+            Freeze::NotTried => {}
+        }
+    } else {
+        for (uuid, disk) in &new.disks {
+            sources.push(open_idle_source(env, new, &base, *uuid, disk, warnings).await?);
+        }
+    }
+    let metadata = BackupMetadata { uuid: new.instance, instance: new.name.clone(), id, capture };
+    let config = new.config.clone();
+    let create = move || CreateOperation::new(repository, base, metadata, config, sources);
+    Ok(Some(Box::new(backup::run_repository_io(env, create).await?)))
+}
+
+/// Closes the fleecing images, and detaches the disks that no guest uses. Returns warnings.
+pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut are_snapshots = false;
+    let disks = match action {
+        BackupAction::Create(new) => {
+            are_snapshots = new.reads == BackupSource::Snapshots;
+            if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
+                let files = scratch_files(env, new.instance.0);
+                let close = async {
+                    release_guest(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
+                    run_disk_io(env, move || files.remove_all()).await
+                };
+                warnings.extend(close.await.err().map(|error| ErrorChain(&*error).to_string()));
+            }
+            for (_, disk) in new.disks.iter().filter(|_| !are_snapshots) {
+                let released = checkpoints::release(env, new, disk, is_done).await;
+                warnings.extend(released.err().map(|error| ErrorChain(&*error).to_string()));
+            }
+            let is_opened = !matches!(new.reads, BackupSource::Checkpoints(_));
+            new.disks.iter().filter(|_| is_opened).map(|(_, disk)| disk).collect()
+        }
+        BackupAction::Restore { disk, .. } => vec![&**disk],
+        _ => Vec::new(),
+    };
+    let is_running = reads_guest(action);
+    for disk in disks.into_iter().filter(|disk| !(is_running && disk.firmware.is_some())) {
+        if are_snapshots
+            || matches!(find_hypervisor_using(env, disk, ERROR_CONTEXT).await, Ok(None))
+        {
+            if let Ok(storage) = env.storage.get(disk.template()) {
+                // If the disk stays open, detaching it reports the error.
+                let _open = await_closed(&*storage, disk).await;
+            }
+            warnings.extend(detach_all(env, std::slice::from_ref(disk)).await);
+        }
+    }
+    warnings
+}

@@ -1,0 +1,247 @@
+//! Live block copy: copies the disks of a running guest, locally or to another node.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::{
+    CopyTarget, DeadlineState, DiskCopy, Endpoint, HvError, Hypervisor, MigrationChannel, Progress,
+    QuiesceReason, ShutdownDeadline,
+};
+use gantry_link::BulkStream;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::rpc::calls::{
+    CallOutcome, CallWithAnswer, CopyDestination, CopyStage, InstanceCopyDisks, Recovery,
+};
+use gantry_model::rpc::progress::{self, Activity};
+use gantry_wire::ErrorChain;
+use tokio::net::UnixStream;
+
+use super::as_progress;
+use super::incoming::GuestDisk;
+use super::live_verify::Verifier;
+use super::tunnel::{Failure, Tunnels, log_failure, run_tunnel};
+use crate::calls::CallHandler;
+use crate::calls::deadline::call_deadline;
+use crate::disk;
+use crate::env::NodeEnv;
+use crate::export::dump;
+use crate::faults::{disk_fault, guest_fault};
+use crate::hypervisor::{HypervisorHandle, IncomingGuest};
+use crate::instance::{attach, hypervisor, hypervisor_handle};
+
+/// How often the hypervisor is polled for progress. A higher value delays the end of every copy.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+const ERROR_CONTEXT: &str = "copy the disks of the running guest";
+const VERIFY_ERROR_CONTEXT: &str = "read the disks and their copies";
+
+/// Connects a disk stream from the guest's source node to the hypervisor that accepted the guest.
+pub(crate) fn receive_disk(handle: &HypervisorHandle, endpoint: Endpoint, stream: BulkStream) {
+    handle.spawn(log_failure(async move { run_tunnel(endpoint.open().await?, stream).await }));
+}
+
+/// Opens connections to the disks on the target node.
+struct Tunnel<'a>(&'a Tunnels, InstanceUuid, &'a CopyDestination);
+
+impl MigrationChannel for Tunnel<'_> {
+    fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
+        let Self(tunnels, instance, to) = *self;
+        let guest = IncomingGuest { instance, epoch: to.epoch };
+        let open = async move { tunnels.open::<GuestDisk>(to.node, &to.address, guest).await };
+        let to_error =
+            |error: Failure| HvError::NotCopied { reason: ErrorChain(&*error).to_string() };
+        open.map(move |opened| opened.map_err(to_error)).boxed()
+    }
+}
+
+/// Waits until the copies have caught up. Returns their progress if the deadline passes first.
+pub(crate) async fn await_copies(
+    hypervisor: &dyn Hypervisor,
+    instance: InstanceUuid,
+    mut deadline: ShutdownDeadline,
+) -> Result<Option<Progress>, Fault> {
+    let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
+    let mut last = Progress::default();
+    let copies = hypervisor.live_copy().map_err(to_fault)?;
+    while let Some(progress) = copies.progress(instance).await.map_err(to_fault)? {
+        if std::mem::replace(&mut last, progress) != progress {
+            gantry_host::stall::report_progress();
+        }
+        match deadline.state() {
+            DeadlineState::Remaining(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            DeadlineState::Expired => return Ok(Some(progress)),
+            DeadlineState::Canceled => {
+                let text = "the copy was canceled; the guest keeps its disks";
+                return Err(Fault::new(FaultCode::Canceled, text));
+            }
+        }
+    }
+    Ok(None)
+}
+
+async fn begin(
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
+    call: &InstanceCopyDisks,
+    to: Option<&CopyDestination>,
+) -> Result<(), Fault> {
+    let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
+    let copies = hypervisor.live_copy().map_err(to_fault)?;
+    let mut disk_copies = Vec::new();
+    let tunnels = Tunnels::new(env, hypervisor_handle(env, call.hypervisor, ERROR_CONTEXT)?);
+    let tunnel = to.map(|to| Tunnel(&tunnels, call.instance, to));
+    for (from, copy) in &call.disks {
+        let target = match &tunnel {
+            Some(tunnel) => CopyTarget::Remote(tunnel),
+            None => {
+                let device = attach(env, copy, None)
+                    .await
+                    .map_err(|error| disk_fault(&error, ERROR_CONTEXT))?;
+                CopyTarget::Disk(copy, device)
+            }
+        };
+        disk_copies.push(DiskCopy { from: *from, id: copy.uuid.0, target });
+    }
+    copies.begin(call.instance, &disk_copies).await.map_err(to_fault)
+}
+
+/// Cancels all block copies, closes all fleecing images, and resumes the guest if it is quiesced.
+pub(crate) async fn release_guest(
+    hypervisor: &dyn Hypervisor,
+    instance: InstanceUuid,
+    unwanted: &[uuid::Uuid],
+) -> Result<(), HvError> {
+    let (Ok(copies), Ok(quiescer)) = (hypervisor.live_copy(), hypervisor.quiescer()) else {
+        return Ok(());
+    };
+    let mut abandoned = copies.abandon(instance, unwanted).await;
+    if let Ok(fleecing) = hypervisor.fleecing() {
+        abandoned = abandoned.and(fleecing.close(instance).await);
+    }
+    quiescer.release(instance).await.and(abandoned)
+}
+
+/// Switches the guest to the copies, or kills it if that fails. The configuration already names the
+/// copies, so the guest must not write to its old disks again.
+async fn switch(
+    hypervisor: &dyn Hypervisor,
+    call: &InstanceCopyDisks,
+) -> Result<CallOutcome, HvError> {
+    let error = match hypervisor.live_copy()?.switch(call.instance, &call.disks).await {
+        Ok(()) => {
+            return release_guest(hypervisor, call.instance, &[])
+                .await
+                .map(|()| CallOutcome::default());
+        }
+        Err(error) => error,
+    };
+    hypervisor.kill(call.instance).await?;
+    let warning = format!(
+        "The guest is down, because it could not continue on the new disks ({}). They have all its \
+         data; the watcher or `gnt-instance startup` starts it from them",
+        ErrorChain(&error)
+    );
+    Ok(CallOutcome { warnings: vec![warning], ..CallOutcome::default() })
+}
+
+/// Reserves the space of file disks again, because the hypervisor may have punched holes in them.
+/// Returns warnings.
+async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (_, copy) in call.disks.iter().filter(|(_, copy)| copy.template().is_file_based()) {
+        let reserve =
+            async { env.content.allocate_holes(&*env.storage.get(copy.template())?, copy).await };
+        warnings.extend(reserve.await.err().map(|error| ErrorChain(&error).to_string()));
+    }
+    warnings
+}
+
+impl CallHandler for InstanceCopyDisks {
+    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let instance = self.instance;
+            let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
+            let hypervisor = &*hypervisor(env, self.hypervisor, ERROR_CONTEXT)?;
+            match &self.stage {
+                CopyStage::Run { to, report_after } => {
+                    begin(env, hypervisor, self, to.as_ref()).await?;
+                    let deadline = call_deadline((*report_after).into());
+                    if let Some(sent) = await_copies(hypervisor, instance, deadline).await? {
+                        let progress = as_progress(Activity::LiveCopy, sent);
+                        return Ok(Self::outcome(progress.done).with_progress(progress));
+                    }
+                    if to.is_none() {
+                        let copies = Vec::from_iter(self.disks.iter().map(|(_, to)| to.clone()));
+                        let warnings = disk::record_clients(env, &copies).await;
+                        return Ok(CallOutcome { warnings, ..CallOutcome::default() });
+                    }
+                }
+                CopyStage::Verify { to, originals, offset, report_after } => {
+                    let verifier = Verifier { env, hypervisor, instance, to: to.as_ref() };
+                    let copies = self.disks.iter().map(|(_, copy)| copy);
+                    let disks: Vec<_> = originals.iter().zip(copies).collect();
+                    let deadline = call_deadline((*report_after).into());
+                    let next = verifier.verify(&disks, *offset, deadline).await;
+                    if let Some(next) =
+                        next.map_err(|error| dump::transfer_fault(&error, VERIFY_ERROR_CONTEXT))?
+                    {
+                        let total = self.disks.iter().map(|(_, copy)| copy.size.bytes()).sum();
+                        let progress = progress::Progress::new(Activity::Compare, next, total);
+                        return Ok(Self::outcome(next).with_progress(progress));
+                    }
+                }
+                CopyStage::Hold => {
+                    let quiescer = hypervisor.quiescer().map_err(to_fault)?;
+                    quiescer.quiesce(instance, QuiesceReason::Switch).await.map_err(to_fault)?;
+                }
+                CopyStage::Switch => {
+                    let mut outcome = switch(hypervisor, self).await.map_err(to_fault)?;
+                    outcome.warnings.extend(reserve(env, self).await);
+                    return Ok(outcome);
+                }
+                CopyStage::Abandon => {
+                    let unwanted: Vec<_> = self.disks.iter().map(|(_, to)| to.uuid.0).collect();
+                    release_guest(hypervisor, instance, &unwanted).await.map_err(to_fault)?;
+                }
+                CopyStage::Arrive => {
+                    let end_export = async { hypervisor.live_copy()?.end_export(instance).await };
+                    end_export.await.map_err(|error| guest_fault(&error, "take the guest over"))?;
+                    let warnings = reserve(env, self).await;
+                    return Ok(CallOutcome { warnings, ..CallOutcome::default() });
+                }
+            }
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        disk::recover_by_repeating()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_link::conformance::{Recorder, accept_transfers};
+    use gantry_link::sim::{SimConfig, SimNetwork};
+    use gantry_link::{BulkOpen, Link};
+    use gantry_wire::{Access, BootId, NodeId, Role};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tunnel_stays_open_while_the_guest_writes_nothing() {
+        let network = SimNetwork::new(1, SimConfig::default());
+        let ids = [1, 2].map(|n| NodeId(uuid::Uuid::from_u128(n)));
+        let links = ids.map(|id| network.start(id, Role::Node, BootId(id.0), Recorder::new()));
+        links[0].add_peer(ids[1], vec![network.addr(ids[1])]);
+        let _transfers = accept_transfers(&links[1], "disk", Access::Peer);
+        let open = BulkOpen { kind: "disk".into(), header: Vec::new().into() };
+        let stream = links[0].open_bulk(ids[1], open).await.expect("the peer accepts the stream");
+        let (ours, _hypervisor) = UnixStream::pair().expect("sockets");
+        let an_hour = tokio::time::timeout(Duration::from_secs(3600), run_tunnel(ours, stream));
+        an_hour.await.expect_err("the tunnel is still open");
+    }
+}
