@@ -25,6 +25,10 @@ pub(super) const POLL_INTERVAL: Millis = Millis(1_000);
 /// How long machines may take to boot, as in Ganeti.
 pub(super) const BOOT_TIMEOUT: Millis = Millis(15 * 60 * 1_000);
 
+/// How long a daemon may take to restart and report. A lower value fails a workflow during an
+/// upgrade of a node; a higher one delays the news that a node is dead.
+const RECONNECT_TIMEOUT: Millis = Millis(30_000);
+
 /// Everything that a step may depend on, apart from the workflow's record.
 #[derive(Clone, Debug, Default)]
 pub struct StepInput {
@@ -43,6 +47,13 @@ impl StepInput {
     pub(super) fn awaits_reports(&self) -> bool {
         let mut hosts = self.state.nodes.values().filter(|node| !node.offline && node.vm_capable);
         hosts.any(|node| !node.witness && self.observed.awaits_first_report(node.uuid))
+    }
+
+    /// Whether an obstacle that a workflow has met since `since` may be just a restarting daemon.
+    pub(super) fn awaits_reconnect(&self, record: &WorkflowRecord, since: Timestamp) -> bool {
+        let mut hosts = self.state.nodes.values().filter(|node| !node.offline && node.vm_capable);
+        hosts.any(|node| !node.witness && self.report_of(node.uuid).is_none())
+            && !self.is_late(record, since, RECONNECT_TIMEOUT)
     }
 
     /// What a node has reported, if it is connected.

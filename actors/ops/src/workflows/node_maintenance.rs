@@ -148,6 +148,9 @@ impl Maintenance<'_> {
         if let Some(problem) =
             find_node_problem(input, node).or_else(|| find_obstacles(input, &departures))
         {
+            if input.awaits_reconnect(self.record, self.record.started) {
+                return Ok(Action::Wait(POLL_INTERVAL));
+            }
             return Ok(Action::stop(self.step, WorkflowStop::Failed(problem)));
         }
         if input.state.master == Some(node.uuid)
@@ -186,6 +189,9 @@ impl Maintenance<'_> {
         if let Some(problem) =
             find_node_problem(input, node).or_else(|| find_obstacles(input, &departures))
         {
+            if input.awaits_reconnect(self.record, since) {
+                return Ok(Action::Wait(POLL_INTERVAL));
+            }
             return Ok(self.fail(problem));
         }
         if departures.iter().any(|(_, departure)| !matches!(departure, Departure::Stays { .. })) {

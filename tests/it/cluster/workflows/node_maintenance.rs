@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gantry_model::config::AdminState;
+use gantry_model::fencing::AbsenceKind;
 use gantry_model::opcodes::NodeSetParams;
 use gantry_model::workflows::{
     DepartureRules, JobDefaults, MaintenanceDirection, NodeMaintenanceSpec, PlannedDeparture,
@@ -148,6 +149,30 @@ fn the_instances_come_back_after_the_node_was_offline_and_the_master_crashed() {
                 .await;
         }
         run(&cluster, come_back(SECOND)).await;
+        assert_eq!(names_on(&cluster, SECOND), NAMES);
+    });
+}
+
+#[test]
+fn a_maintenance_waits_for_a_daemon_that_restarts() {
+    simulate(async {
+        let mut cluster = with_instances().await;
+        cluster.stop_announced(SECOND, AbsenceKind::DaemonStop).await;
+        let workflow = start(&cluster, leave(SECOND)).await;
+        cluster.restart(SECOND).await;
+        expect_status(&cluster, workflow, WorkflowStatus::Succeeded).await;
+        assert!(names_on(&cluster, SECOND).is_empty());
+    });
+}
+
+#[test]
+fn a_maintenance_gives_up_on_a_daemon_that_stays_down() {
+    simulate(async {
+        let mut cluster = with_instances().await;
+        cluster.stop_announced(SECOND, AbsenceKind::DaemonStop).await;
+        let workflow = start(&cluster, leave(SECOND)).await;
+        let ended = expect_status(&cluster, workflow, WorkflowStatus::Failed).await;
+        assert!(problem_text(&ended).contains("does not answer"), "{ended:?}");
         assert_eq!(names_on(&cluster, SECOND), NAMES);
     });
 }
