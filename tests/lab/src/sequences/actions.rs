@@ -227,7 +227,8 @@ fn export_and_import(chooser: &mut Chooser<'_>) -> Option<Command> {
     );
     let copy = Instance { is_in_project: false, ..source.copy(template, source.disks.clone()) };
     let command = Command::new(line, move |model| drop(model.instances.insert(name, copy)));
-    Some(command.after(export))
+    // An export does not replace that of an earlier instance from another project.
+    Some(command.after(export).unless(true, "whose project differs"))
 }
 
 fn reinstall(chooser: &mut Chooser<'_>) -> Option<Command> {
@@ -332,7 +333,9 @@ fn restore_disks(chooser: &mut Chooser<'_>) -> Option<Command> {
     let line = format!("backup restore-disks -f --from {owner} --backup {id} {name}");
     let is_foreign = saved.is_in_project != instance.is_in_project;
     let command = Command::new(line, move |model| model.instance(&name).disks = saved.disks);
-    Some(command.unless(true, " in the backup").unless(is_foreign, "project"))
+    // The model knows neither the sizes of disks nor their identity.
+    let command = command.unless(true, " in the backup").unless(true, "of the backup is now disk");
+    Some(command.unless(is_foreign, "project"))
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is an `Action`")]
