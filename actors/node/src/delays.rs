@@ -12,13 +12,16 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DelaySocket, NodeDelay};
+use gantry_model::rpc::calls::{CallOutcome, CallWithAnswer, DelaySocket, NodeDelay, Recovery};
 use gantry_runtime::{Actor, Protocol};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
+use crate::calls::CallHandler;
 use crate::services::handle::ActorHandle;
 
 /// How long a listener waits for its delay, which starts within milliseconds once its job is in the
@@ -170,6 +173,26 @@ fn remove_parent(path: &str) -> io::Result<()> {
     match Path::new(path).parent() {
         Some(directory) => std::fs::remove_dir(directory),
         None => Ok(()),
+    }
+}
+
+impl CallHandler for NodeDelay {
+    type Env = ActorHandle<DelaySockets>;
+
+    fn execute<'a>(&'a self, sockets: &'a Self::Env) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            if let Some(socket) = &self.socket {
+                return sockets.wait(socket, self.duration.into()).await;
+            }
+            tokio::time::sleep(self.duration.into()).await;
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    /// A delay has no side effects, so an interrupted one is repeated in full.
+    fn recover<'a>(&'a self, _sockets: &'a Self::Env) -> BoxFuture<'a, Recovery> {
+        async { Recovery::NotStarted }.boxed()
     }
 }
 

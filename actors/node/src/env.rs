@@ -1,38 +1,36 @@
-//! The state that the actors of one node share. The actors own all other state and all decisions.
+//! What all subjects of a node share: its identity, journal and thread pools, and its hypervisors
+//! and storage. A subject with actors of its own has a type of its own for their handles.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use gantry_host::{CommandRunner, NodeResources};
-use gantry_hv::HypervisorRegistry;
+use gantry_hv::{Hypervisor, HypervisorRegistry};
 use gantry_link::Link;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
+use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::node_path;
 use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, BlockingError, Platform, System};
 use gantry_storage::{Content, StorageRegistry};
-use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::agent::config::{Membership, NodeConfig};
-use crate::backup::actor::BackupsActor;
-use crate::delays::DelaySockets;
-use crate::facts::{LastMeasurement, SentTables};
+use crate::call_output::CallOutput;
+use crate::config::NodeConfig;
 use crate::failpoints::CrashPoints;
-use crate::fencing::NodeFencing;
-use crate::hypervisor::HypervisorActors;
-use crate::image::downloads::DownloadsActor;
+use crate::faults::guest_fault;
+use crate::hypervisor::{HypervisorActors, HypervisorHandle};
 use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
-use crate::master_ip::address::MasterAddress;
+use crate::machine::master_address::MasterAddress;
+use crate::membership::Membership;
 use crate::scripts::Scripts;
 use crate::services::handle::ActorHandle;
-use crate::services::supervisor::Supervisor;
 use crate::storage::StorageActors;
 use crate::transfers::Transfers;
 
@@ -63,51 +61,21 @@ pub(crate) struct NodeEnv {
     pub(crate) storage: StorageRegistry,
     pub(crate) storage_actors: StorageActors,
     pub(crate) machine: Arc<dyn Machine>,
-    pub(crate) fencing: NodeFencing,
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) programs: Arc<dyn CommandRunner>,
-    pub(crate) can_download: bool,
     pub(crate) master_address: Arc<dyn MasterAddress>,
     pub(crate) scripts: Arc<dyn Scripts>,
     pub(crate) state_dir: PathBuf,
     pub(crate) content: Content,
     pub(crate) crash_points: CrashPoints,
-    /// The number of the feed's next event. It is here to outlive the actor that owns the feed.
-    pub(crate) feed_next: AtomicU64,
-    /// Whether the master has accepted a report from this run of the daemon.
-    pub(crate) reported: watch::Sender<bool>,
     /// Notified when a call has changed the node's free resources.
     pub(crate) resources_changed: Notify,
-    /// A cache that keeps the answers to jobs short.
-    pub(crate) sent_tables: Mutex<SentTables>,
-    /// A cache that saves a node with many guests from measuring each of them for every start.
-    pub(crate) last_measurement: Mutex<Option<LastMeasurement>>,
-    /// Lets concurrent queries use `last_measurement` in the order of their arrival.
-    pub(crate) measurement_lock: tokio::sync::Mutex<()>,
-    /// The actor that keeps the sockets which interrupt test delays.
-    pub(crate) delays: ActorHandle<DelaySockets>,
     /// The actor that buffers the output of long calls.
-    pub(crate) call_output: ActorHandle<crate::call_output::CallOutput>,
+    pub(crate) call_output: ActorHandle<CallOutput>,
     /// The actor that lets other nodes and clusters copy disks, dumps and images.
     pub(crate) transfers: Transfers,
-    /// The actor whose children run the operations on backup repositories.
-    pub(crate) backups: ActorHandle<BackupsActor>,
-    /// The actor whose children export the backups that guests run from.
-    pub(crate) nbd_exports: ActorHandle<Supervisor>,
-    /// The actor whose children serve metadata to one guest each.
-    pub(crate) metadata: ActorHandle<Supervisor>,
-    /// The actor whose children download images.
-    pub(crate) downloads: ActorHandle<DownloadsActor>,
-    /// The actor that owns the nftables tables. Only nodes with KVM have it.
-    pub(crate) firewall: ActorHandle<crate::network::firewall::FirewallActor>,
-    /// The actor that sets up the private networks.
-    pub(crate) networks: ActorHandle<crate::network::private::NetworksActor>,
-    /// The actor that has the connections of clients to displays and guests.
-    pub(crate) tunnels: ActorHandle<crate::instance::tunnels::TunnelsActor>,
     /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
-    /// The nodes that the last health check could not connect to.
-    pub(crate) unreachable_neighbors: Mutex<Vec<NodeUuid>>,
     journal: Arc<Journal>,
     /// Held by the call whose thread flushes the journal for all queued writes.
     flush_turn: tokio::sync::Mutex<()>,
@@ -124,8 +92,7 @@ impl NodeEnv {
         hypervisor_actors: HypervisorActors,
     ) -> Arc<Self> {
         let NodeConfig { name, hypervisors, storage, machine, membership, .. } = config;
-        let NodeConfig { programs, scripts, state_dir, content, .. } = config;
-        let NodeConfig { can_download, master_address, crash_points, .. } = config;
+        let NodeConfig { programs, scripts, state_dir, content, crash_points, .. } = config;
         let storage_actors = StorageActors::new(&storage, &content, system.platform());
         Arc::new(Self {
             node: system.node().into(),
@@ -135,39 +102,41 @@ impl NodeEnv {
             storage: storage_actors.registry(),
             storage_actors,
             machine,
-            fencing: NodeFencing::new(config.watchdog),
             membership,
             programs,
-            can_download,
-            master_address,
+            master_address: config.master_address,
             scripts,
             state_dir,
             content,
             crash_points,
-            feed_next: AtomicU64::new(0),
-            reported: watch::Sender::new(false),
             resources_changed: Notify::new(),
-            sent_tables: Mutex::default(),
-            last_measurement: Mutex::new(None),
-            measurement_lock: tokio::sync::Mutex::new(()),
-            delays: ActorHandle::default(),
-            call_output: Default::default(),
+            call_output: ActorHandle::default(),
             transfers: Transfers::default(),
-            backups: ActorHandle::default(),
-            downloads: ActorHandle::default(),
-            nbd_exports: ActorHandle::default(),
-            metadata: ActorHandle::default(),
-            firewall: ActorHandle::default(),
-            networks: ActorHandle::default(),
-            tunnels: ActorHandle::default(),
             link: OnceLock::new(),
-            unreachable_neighbors: Mutex::default(),
             journal,
             flush_turn: tokio::sync::Mutex::new(()),
             platform: system.platform().clone(),
             calls: watch::Sender::new(0),
             closing: AtomicBool::new(false),
         })
+    }
+
+    /// The hypervisor of this kind, or a fault that says what was `attempted` with it.
+    pub(crate) fn hypervisor(
+        &self,
+        kind: HypervisorKind,
+        attempted: &str,
+    ) -> Result<Arc<dyn Hypervisor>, Fault> {
+        self.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))
+    }
+
+    /// Like [`Self::hypervisor`], for its actor.
+    pub(crate) fn hypervisor_handle(
+        &self,
+        kind: HypervisorKind,
+        attempted: &str,
+    ) -> Result<&HypervisorHandle, Fault> {
+        self.hypervisor_actors.get(kind).map_err(|error| guest_fault(&error, attempted))
     }
 
     /// Runs `work` with the journal, in the disk pool.

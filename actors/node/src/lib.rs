@@ -10,10 +10,10 @@
 
 mod agent;
 mod backup;
-mod bulk;
 mod call_output;
 mod calls;
 mod commands;
+mod config;
 mod delays;
 mod disk;
 mod env;
@@ -29,6 +29,7 @@ mod instance;
 pub mod journal;
 mod machine;
 mod master_ip;
+mod membership;
 mod migration;
 mod network;
 mod os_script;
@@ -37,17 +38,19 @@ mod reports;
 mod scripts;
 mod services;
 mod storage;
+mod streams;
 mod transfers;
 
-pub use agent::config::{JOURNAL_FILE, Membership, NodeConfig};
-pub use agent::{ADOPT_TIMEOUT, NodeAgent, PlatformBlocking, StartError};
-pub use failpoints::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};
-pub use fencing::MIGRATIONS_TIMEOUT;
-pub use instance::console::{CONSOLE_RING_BYTES, ConsoleRing};
-pub use machine::{FixedMachine, Machine, ThisMachine};
-pub use master_ip::address::MasterAddress;
-pub use network::firewall::Ruleset;
-pub use reports::feed;
-pub use scripts::{
+pub use self::agent::{ADOPT_TIMEOUT, NodeAgent, PlatformBlocking, StartError};
+pub use self::config::{JOURNAL_FILE, NodeConfig};
+pub use self::failpoints::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};
+pub use self::fencing::MIGRATIONS_TIMEOUT;
+pub use self::instance::console::{CONSOLE_RING_BYTES, ConsoleRing};
+pub use self::machine::master_address::MasterAddress;
+pub use self::machine::{FixedMachine, Machine, ThisMachine};
+pub use self::membership::Membership;
+pub use self::network::firewall::Ruleset;
+pub use self::reports::feed;
+pub use self::scripts::{
     FakeRuns, FakeScripts, RestrictedCommandError, Script, ScriptDirectories, Scripts,
 };

@@ -21,9 +21,9 @@ use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::rpc::calls::{CallOutcome, InstanceRunOsScript, Recovery};
 
 use super::disk::{await_closed, ensure_not_in_use, storage_of};
-use super::instance::detach_all;
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
+use crate::disk::attach::detach_all;
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::disk_fault;
 
@@ -92,6 +92,8 @@ pub(super) async fn run_on_disks(
 }
 
 impl CallHandler for InstanceRunOsScript {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             for disk in &self.disks {

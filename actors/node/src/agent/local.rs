@@ -18,11 +18,9 @@ use gantry_model::rpc::report::GuestReport;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, System};
 use gantry_wire::{ErrorChain, Message};
 
-use super::activate::activate;
-use super::refs::ActorRefs;
 use crate::env::NodeEnv;
 use crate::hypervisor::HypervisorHandle;
-use crate::instance::actor::InstanceActor;
+use crate::instance::actor::{InstanceActor, InstanceActors};
 use crate::instance::local_override::LocalOverride;
 use crate::journal::LastStart;
 
@@ -43,13 +41,13 @@ type OverrideResult = Result<Vec<String>, Fault>;
 /// crash it is restarted, and waiting clients must retry.
 pub(crate) struct LocalActor {
     pub(super) env: Arc<NodeEnv>,
-    refs: Arc<ActorRefs>,
+    instances: Arc<InstanceActors>,
     pub(super) is_listing_volumes: bool,
 }
 
 impl LocalActor {
-    pub(crate) fn new(env: Arc<NodeEnv>, refs: Arc<ActorRefs>) -> Self {
-        Self { env, refs, is_listing_volumes: false }
+    pub(crate) fn new(instances: Arc<InstanceActors>) -> Self {
+        Self { env: Arc::clone(&instances.host.env), instances, is_listing_volumes: false }
     }
 
     /// Forwards a local override to the instance actor. Unless `force` is set, the override is
@@ -70,7 +68,7 @@ impl LocalActor {
                 return reply.send(Err(Fault::new(FaultCode::WrongState, text)));
             }
             let forced = matches!(status, MasterReachability::Reachable { .. });
-            let guest = match activate(ctx.system(), &actor.env, &actor.refs, instance) {
+            let guest = match actor.instances.activate(ctx.system(), instance) {
                 Ok(guest) => guest,
                 Err(error) => return reply.send(Err(delivery_fault(instance, &error))),
             };
@@ -95,7 +93,7 @@ impl LocalActor {
         InstanceActor: Handler<M>,
         T: Send + 'static,
     {
-        let guest = match activate(ctx.system(), &self.env, &self.refs, instance) {
+        let guest = match self.instances.activate(ctx.system(), instance) {
             Ok(guest) => guest,
             Err(error) => return reply.send(Err(delivery_fault(instance, &error))),
         };

@@ -1,47 +1,33 @@
-//! Node calls that act on the node itself rather than on a guest or a disk.
+//! The calls that change the node's membership: its certificates, and leaving the cluster.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::rpc::calls::{
-    CallOutcome, NodeDelay, NodeLeave, NodeRenewCertificate, NodeTrust, Recovery,
-};
+use gantry_model::rpc::calls::{CallOutcome, NodeLeave, NodeRenewCertificate, NodeTrust, Recovery};
 
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
-
-impl CallHandler for NodeDelay {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        async move {
-            if let Some(socket) = &self.socket {
-                return env.delays.wait(socket, self.duration.into()).await;
-            }
-            tokio::time::sleep(self.duration.into()).await;
-            Ok(CallOutcome::default())
-        }
-        .boxed()
-    }
-
-    /// A delay has no side effects, so an interrupted one is repeated in full.
-    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        async { Recovery::NotStarted }.boxed()
-    }
-}
+use crate::network::NodeNetwork;
 
 impl CallHandler for NodeLeave {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = NodeNetwork;
+
+    fn execute<'a>(
+        &'a self,
+        network: &'a NodeNetwork,
+    ) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            crate::network::private::remove_all(env).await;
-            let forgotten = env.membership.forget().await;
+            crate::network::private::remove_all(network).await;
+            let forgotten = network.env.membership.forget().await;
             forgotten.map_err(|fault| fault.context("leave the cluster"))?;
             Ok(CallOutcome::default())
         }
         .boxed()
     }
 
-    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, network: &'a NodeNetwork) -> BoxFuture<'a, Recovery> {
         async move {
-            match env.membership.is_forgotten().await {
+            match network.env.membership.is_forgotten().await {
                 Ok(true) => Recovery::Done(CallOutcome::default()),
                 Ok(false) => Recovery::NotStarted,
                 Err(fault) => Recovery::Unknown(fault.one_line()),
@@ -52,6 +38,8 @@ impl CallHandler for NodeLeave {
 }
 
 impl CallHandler for NodeTrust {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let stored = env.membership.trust(&self.bundle).await;
@@ -68,6 +56,8 @@ impl CallHandler for NodeTrust {
 }
 
 impl CallHandler for NodeRenewCertificate {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let renewed = env.membership.renew_certificate().await;

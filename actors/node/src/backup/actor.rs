@@ -12,7 +12,6 @@ use std::time::Duration;
 use gantry_host::stall::{ProgressFlag, WorkLock};
 use gantry_host::{OutstandingWork, WorkGuard};
 use gantry_hv::ShutdownDeadline;
-use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::NodeBackup;
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnError, SpawnOptions};
 use gantry_wire::ErrorChain;
@@ -20,9 +19,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
+use super::Backups;
 use super::task::{BackupActor, BackupRequest};
 use crate::calls::queue::Answer;
-use crate::env::NodeEnv;
 use crate::services::handle::{ActorError, ActorHandle, child_options, child_path};
 use crate::services::work_locks::WorkLocks;
 
@@ -38,7 +37,7 @@ const PASSIVATE_AFTER: Duration = Duration::from_secs(10);
 /// when this actor is restarted.
 #[derive(Clone)]
 pub(crate) struct BackupsActor {
-    env: Arc<NodeEnv>,
+    handles: Arc<Backups>,
     /// By instance, or by the ID of a task that has no instance.
     children: Arc<Mutex<BTreeMap<Uuid, LocalRef<BackupActor>>>>,
     /// By the ID of the task, so that a hung repository does not block the instance's other tasks.
@@ -52,8 +51,8 @@ struct Assignment {
 }
 
 impl BackupsActor {
-    pub(super) fn new(env: Arc<NodeEnv>) -> Self {
-        Self { env, children: Arc::default(), locks: WorkLocks::new() }
+    pub(super) fn new(handles: Arc<Backups>) -> Self {
+        Self { handles, children: Arc::default(), locks: WorkLocks::new() }
     }
 
     /// Finds or spawns the child for `key`.
@@ -72,8 +71,8 @@ impl BackupsActor {
         {
             return Ok(Assignment { child: child.clone(), lock });
         }
-        let env = Arc::clone(&self.env);
-        let make = move || BackupActor::new(Arc::clone(&env));
+        let handles = Arc::clone(&self.handles);
+        let make = move || BackupActor::new(Arc::clone(&handles));
         let path = child_path(ctx.path(), &key.to_string());
         let options =
             SpawnOptions { passivate_after: Some(PASSIVATE_AFTER), ..child_options(ctx.path()) };
@@ -82,7 +81,7 @@ impl BackupsActor {
         Ok(Assignment { child, lock })
     }
 
-    fn forget(&self, key: Uuid) {
+    pub(super) fn forget(&self, key: Uuid) {
         if let Some(child) = self.children.lock().get(&key) {
             // A child that has stopped has no task.
             let _stopped = child.act(|child, _| child.forget());
@@ -115,11 +114,6 @@ impl ActorHandle<BackupsActor> {
             }
         }
         self.execute_once(call, deadline).await
-    }
-
-    /// Closes the disks that a lost job has left open.
-    pub(crate) fn forget(&self, instance: InstanceUuid) {
-        self.tell(move |backups, _| backups.forget(instance.0));
     }
 
     async fn execute_once(

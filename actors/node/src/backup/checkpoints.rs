@@ -13,8 +13,7 @@ use gantry_model::rpc::calls::{BackupSource, NewBackup};
 use gantry_storage::{DiskCheckpoints, Storage};
 use gantry_wire::ErrorChain;
 
-use super::sources::open_disk_read_only;
-use crate::disk::transfer::{Failure, run_disk_io};
+use crate::disk::io::{Failure, open_disk_read_only, run_disk_io};
 use crate::env::NodeEnv;
 
 fn series_prefix(series: u32) -> String {

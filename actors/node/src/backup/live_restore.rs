@@ -15,12 +15,12 @@ use gantry_model::rpc::calls::LiveRestore;
 use gantry_model::rpc::progress::{self, Activity};
 use tokio::time::Instant;
 
+use super::Backups;
 use super::sources::{check_scratch, scratch_files};
 use crate::backup;
-use crate::disk::transfer::{Failure, run_disk_io};
+use crate::disk::io::{Canceled, Failure, run_disk_io};
 use crate::env::NodeEnv;
-use crate::export::dump::Canceled;
-use crate::migration::as_progress;
+use crate::hypervisor::copies::as_progress;
 use crate::services::task::Task;
 
 /// How often the hypervisor is polled for the progress of a merge.
@@ -41,21 +41,22 @@ impl Task for NbdExport {
 }
 
 /// Ends the export that the instance's guest has run from, if there is one.
-pub(crate) fn end_export(env: &NodeEnv, instance: InstanceUuid) {
-    env.nbd_exports.stop_child(instance.to_string());
+pub(crate) fn end_export(backups: &Backups, instance: InstanceUuid) {
+    backups.nbd_exports.stop_child(instance.to_string());
 }
 
 /// Exports the backup over NBD, unless it is already exported. Fails if the guest is gone.
 pub(crate) async fn export_backup(
-    env: &NodeEnv,
+    backups: &Backups,
     repository: &Repository,
     live: &LiveRestore,
 ) -> Result<(), Failure> {
+    let env = &backups.env;
     let hypervisor = env.hypervisors.get(live.hypervisor)?;
     if hypervisor.query(live.instance).await?.is_none_or(|guest| guest.state.has_ended()) {
         return Err("the guest has ended before its restore, so what it wrote is lost".into());
     }
-    if env.nbd_exports.has_child(live.instance.to_string()).await? {
+    if backups.nbd_exports.has_child(live.instance.to_string()).await? {
         return Ok(());
     }
     let mut exports = Vec::new();
@@ -71,7 +72,7 @@ pub(crate) async fn export_backup(
         exports.push(backup::run_repository_io(env, start).await?);
     }
     let export = NbdExport { _servers: exports };
-    Ok(env.nbd_exports.start_child(live.instance.to_string(), export).await?)
+    Ok(backups.nbd_exports.start_child(live.instance.to_string(), export).await?)
 }
 
 pub(crate) async fn add_overlays(env: &NodeEnv, live: &LiveRestore) -> Result<(), Failure> {

@@ -1,5 +1,5 @@
-//! The handler of [`NodeBackup`]. It runs in a backup actor, which keeps an unfinished task between
-//! calls.
+//! Backups, restores, verifications and prunes. The handler of [`NodeBackup`] runs in a backup
+//! actor, which keeps an unfinished task between calls.
 
 pub(crate) mod actor;
 pub(crate) mod checkpoints;
@@ -7,6 +7,7 @@ pub(crate) mod live_restore;
 pub(crate) mod sources;
 mod task;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -18,20 +19,53 @@ use gantry_backup::{
 use gantry_hv::{DeadlineState, ShutdownDeadline};
 use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
+use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::{
     BackupAction, BackupSource, CallOutcome, CallWithAnswer, LiveStage, NodeBackup, Recovery,
+    node_path,
 };
 use gantry_model::rpc::facts::Fact;
+use gantry_runtime::{SpawnError, System};
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
-use self::sources::{check_scratch, open_disk_writable, release, uses_scratch};
-use super::disk::transfer::Failure;
+use self::actor::BackupsActor;
+use self::sources::{check_scratch, release, uses_scratch};
 use super::disk::{ensure_not_in_use, recover_by_repeating};
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
+use crate::disk::dump_stream::DUMP_TIMEOUT;
+use crate::disk::io::{Canceled, Failure, open_disk_writable, transfer_fault};
 use crate::env::NodeEnv;
-use crate::export::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
+use crate::services::handle::ActorHandle;
+use crate::services::supervisor::Supervisor;
+
+/// The handles of the calls that use a repository.
+pub(crate) struct Backups {
+    env: Arc<NodeEnv>,
+    /// Its children run the operations on repositories.
+    actor: ActorHandle<BackupsActor>,
+    /// Its children export the backups that guests run from.
+    nbd_exports: ActorHandle<Supervisor>,
+}
+
+impl Backups {
+    pub(crate) fn new(env: Arc<NodeEnv>) -> Self {
+        Self { env, actor: ActorHandle::default(), nbd_exports: ActorHandle::default() }
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, system: &System) -> Result<(), SpawnError> {
+        let node = node_path(self.env.node);
+        let actor = BackupsActor::new(Arc::clone(self));
+        self.actor.spawn(system, &node, "backups", move || actor.clone())?;
+        self.nbd_exports.spawn(system, &node, "nbd-exports", || Supervisor)
+    }
+
+    /// Closes the disks that a lost job has left open.
+    pub(crate) fn forget(&self, instance: InstanceUuid) {
+        self.actor.tell(move |actor, _| actor.forget(instance.0));
+    }
+}
 
 pub(super) async fn run_repository_io<T: Send + 'static>(
     env: &NodeEnv,
@@ -123,20 +157,21 @@ async fn begin(
 /// Runs the task for about `time_slice`. Returns the progress if it is unfinished, in which case it
 /// stays in `operation`.
 async fn advance(
-    env: &NodeEnv,
+    backups: &Backups,
     call: &NodeBackup,
     operation: &mut Option<Box<dyn BackupOperation>>,
     mut deadline: ShutdownDeadline,
     time_slice: Duration,
     outcome: &mut CallOutcome,
 ) -> Result<Option<gantry_model::rpc::progress::Progress>, Failure> {
+    let env = &backups.env;
     let started_at = Instant::now();
     if let BackupAction::Live(live) = &call.action {
         if live.stage == LiveStage::End {
-            live_restore::end_export(env, live.instance);
+            live_restore::end_export(backups, live.instance);
             return Ok(None);
         }
-        live_restore::export_backup(env, &call.repository, live).await?;
+        live_restore::export_backup(backups, &call.repository, live).await?;
         match live.stage {
             LiveStage::AddOverlays => {
                 return live_restore::add_overlays(env, live).await.map(|()| None);
@@ -196,11 +231,12 @@ fn describe_attempt(call: &NodeBackup) -> String {
 
 /// Continues `operation`, or starts the task if there is none. Leaves an unfinished task there.
 pub(crate) async fn execute_backup_call(
-    env: &NodeEnv,
+    backups: &Backups,
     call: &NodeBackup,
     operation: &mut Option<Box<dyn BackupOperation>>,
     deadline: ShutdownDeadline,
 ) -> Result<CallOutcome, Fault> {
+    let env = &backups.env;
     let attempted = describe_attempt(call);
     let mut outcome = CallOutcome::default();
     if let Some(time_slice) = call.report_after {
@@ -215,7 +251,7 @@ pub(crate) async fn execute_backup_call(
         for disk in exclusive_disks {
             ensure_not_in_use(env, disk, &attempted).await?;
         }
-        match advance(env, call, operation, deadline, time_slice.into(), &mut outcome).await {
+        match advance(backups, call, operation, deadline, time_slice.into(), &mut outcome).await {
             Ok(Some(progress)) => {
                 let unfinished = NodeBackup::outcome(progress.done).with_progress(progress);
                 return Ok(CallOutcome { warnings: outcome.warnings, ..unfinished });
@@ -235,26 +271,28 @@ pub(crate) async fn execute_backup_call(
 }
 
 /// Passes the call to its backup actor.
-async fn delegate(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
+async fn delegate(backups: &Backups, call: &NodeBackup) -> Result<CallOutcome, Fault> {
     let deadline = call_deadline(DUMP_TIMEOUT);
-    let error = match env.backups.execute(call, &deadline).await {
+    let error = match backups.actor.execute(call, &deadline).await {
         Ok(answer) => return answer,
         Err(error) => error,
     };
     if call.report_after.is_some() {
         // The actor may have failed while the guest was paused. The rollback repeats the cleanup.
         let cleanup = NodeBackup { report_after: None, ..call.clone() };
-        let _repeated = env.backups.execute(&cleanup, &deadline).await;
+        let _repeated = backups.actor.execute(&cleanup, &deadline).await;
     }
     Err(error.to_fault(&describe_attempt(call)))
 }
 
 impl CallHandler for NodeBackup {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        delegate(env, self).boxed()
+    type Env = Backups;
+
+    fn execute<'a>(&'a self, backups: &'a Backups) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        delegate(backups, self).boxed()
     }
 
-    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, _backups: &'a Backups) -> BoxFuture<'a, Recovery> {
         recover_by_repeating()
     }
 }

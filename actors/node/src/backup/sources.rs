@@ -18,12 +18,12 @@ use gantry_wire::ErrorChain;
 
 use super::checkpoints::{self, CheckpointedDisk};
 use crate::backup;
-use crate::disk::transfer::{Failure, attach_as_device, run_disk_io};
+use crate::disk::attach::detach_all;
+use crate::disk::io::{Failure, open_disk_read_only, run_disk_io};
 use crate::disk::{await_closed, find_hypervisor_using};
 use crate::env::NodeEnv;
+use crate::hypervisor::copies::release_guest;
 use crate::image::files::ImageFiles;
-use crate::instance::{detach_all, hypervisor};
-use crate::migration::live_copy::release_guest;
 
 const ERROR_CONTEXT: &str = "reach the guest";
 
@@ -53,27 +53,6 @@ pub(crate) async fn check_scratch(env: &NodeEnv) -> Result<(), Failure> {
     checked.map_err(|error| {
         format!("there is no space for the data that the guest overwrites: {error}").into()
     })
-}
-
-pub(crate) async fn open_disk_read_only(env: &NodeEnv, disk: &Volume) -> Result<File, Failure> {
-    open_disk(env, disk, false).await
-}
-
-pub(super) async fn open_disk_writable(env: &NodeEnv, disk: &Volume) -> Result<File, Failure> {
-    open_disk(env, disk, true).await
-}
-
-async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Result<File, Failure> {
-    let device = attach_as_device(&*env.storage.get(disk.template())?, disk).await?;
-    let open = move || {
-        let file = File::options().read(true).write(writes).open(device)?;
-        if writes {
-            gantry_host::fs::file_locks::lock_for_writing(&file)?;
-        }
-        // Another node may have written to the disk since this node last read it.
-        gantry_host::fs::sparse::drop_cache(&file).map(|()| file)
-    };
-    run_disk_io(env, open).await
 }
 
 /// Quiesces the guest while the fleecing images are opened and the firmware's disks are read. After
@@ -229,7 +208,7 @@ pub(crate) async fn begin(
     let mut capture = new.reads.capture_mode();
     let mut sources = Vec::new();
     if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
-        let hypervisor = hypervisor(env, kind, ERROR_CONTEXT).map_err(to_failure)?;
+        let hypervisor = env.hypervisor(kind, ERROR_CONTEXT).map_err(to_failure)?;
         let frozen;
         (frozen, sources) = match new.reads {
             BackupSource::Checkpoints(_) => {

@@ -13,9 +13,8 @@ use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span};
 use uuid::Uuid;
 
-use super::execute_backup_call;
+use super::{Backups, execute_backup_call};
 use crate::calls::queue::Answer;
-use crate::env::NodeEnv;
 
 /// How long a task waits for its next call. With less, a backup would start over after an outage of
 /// the master; with more, a lost job keeps its memory and its disks for longer.
@@ -43,7 +42,7 @@ pub(super) struct BackupRequest {
 
 /// Owns the operation of a task, with its open disks and its repository.
 pub(super) struct BackupActor {
-    env: Arc<NodeEnv>,
+    handles: Arc<Backups>,
     suspended: Option<SuspendedTask>,
 }
 
@@ -56,8 +55,8 @@ struct SuspendedTask {
 }
 
 impl BackupActor {
-    pub(super) fn new(env: Arc<NodeEnv>) -> Self {
-        Self { env, suspended: None }
+    pub(super) fn new(handles: Arc<Backups>) -> Self {
+        Self { handles, suspended: None }
     }
 
     pub(super) fn forget(&mut self) {
@@ -72,12 +71,12 @@ impl BackupActor {
         let id = call.task_id;
         let suspended = self.suspended.take().filter(|task| task.id == id);
         let mut operation = suspended.map(|task| task.operation);
-        let env = Arc::clone(&self.env);
+        let handles = Arc::clone(&self.handles);
         let run = async move {
             let _guard = guard;
             let lock = choose_lock(&call, lock).await;
             // Boxed, because each enclosing future would hold another copy of this large one.
-            let work = Box::pin(execute_backup_call(&env, &call, &mut operation, deadline));
+            let work = Box::pin(execute_backup_call(&handles, &call, &mut operation, deadline));
             let answer = outstanding.track(lock.run(progress, work)).await;
             (answer, operation)
         };

@@ -15,11 +15,11 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepResult;
 use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::{
-    BackupAction, CallOutcome, CallTarget, DumpDirection, ImageAction, NodeCall, Recovery,
-    SnapshotAction, TimeoutClass,
+    BackupAction, CallOutcome, DumpDirection, ImageAction, NodeCall, Recovery, SnapshotAction,
+    TimeoutClass,
 };
 
-use super::handler;
+use super::CallRunner;
 use crate::env::{JournalAccessError, NodeEnv};
 use crate::failpoints::CrashAt;
 use crate::journal::{Begin, Journal, JournalError, QueuedIntent, QueuedWrite};
@@ -44,10 +44,11 @@ pub(super) enum CallEnd {
 
 /// Executes a call, and journals it before and after.
 pub(super) async fn perform(
-    env: &NodeEnv,
+    runner: &CallRunner,
     message: &CallNode,
     outstanding: &OutstandingWork,
 ) -> CallEnd {
+    let env = &runner.env;
     let name = message.call.wire_name();
     env.crash_points.run_hook(CrashAt::BeforeIntent, name).await;
     let begin = match begin(env, message).await {
@@ -58,11 +59,11 @@ pub(super) async fn perform(
     let result = match begin {
         Begin::Finished(result) => return CallEnd::Answer(into_answer(result)),
         Begin::New => {
-            end_superseded_work(env, &message.call);
-            execute(env, &message.call, outstanding).await
+            runner.handlers.end_superseded_work(&message.call);
+            execute(runner, &message.call, outstanding).await
         }
         // The journal has checked that this is the same call, but its copy lacks the secrets.
-        Begin::Open(_) => resume(env, &message.call, outstanding).await,
+        Begin::Open(_) => resume(runner, &message.call, outstanding).await,
     };
     let result = match result {
         Ok(result) => result,
@@ -74,17 +75,6 @@ pub(super) async fn perform(
     }
     env.crash_points.run_hook(CrashAt::AfterRecord, name).await;
     CallEnd::Answer(into_answer(result))
-}
-
-/// Ends what earlier calls have left running for a guest. A resent or refused call must not do so.
-fn end_superseded_work(env: &NodeEnv, call: &NodeCall) {
-    let CallTarget::Instance(instance) = call.target() else { return };
-    if matches!(call, NodeCall::InstanceStart(_) | NodeCall::InstanceStop(_)) {
-        env.backups.forget(instance);
-    }
-    if !matches!(call, NodeCall::InstanceMigrate(_)) {
-        env.hypervisor_actors.end_migrations(instance);
-    }
 }
 
 fn into_answer(result: StepResult) -> Result<CallOutcome, Fault> {
@@ -124,16 +114,16 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, CallEnd> {
 
 /// Executes a call that has not been started. `Err` means that the outcome is unknown.
 async fn execute(
-    env: &NodeEnv,
+    runner: &CallRunner,
     call: &NodeCall,
     outstanding: &OutstandingWork,
 ) -> Result<StepResult, Fault> {
     let timeout = call.timeout();
     let result =
-        outstanding.track(stall::run_unless_stalled(timeout, handler(call).execute(env))).await;
+        outstanding.track(stall::run_unless_stalled(timeout, runner.handlers.execute(call))).await;
     // Progress reports that were not fetched are out of date now.
     let unfetched_notes = match call.output_instance() {
-        Some(instance) => env.call_output.take(instance).await.0,
+        Some(instance) => runner.env.call_output.take(instance).await.0,
         None => Vec::new(),
     };
     match result {
@@ -141,14 +131,14 @@ async fn execute(
             notes: [unfetched_notes, outcome.notes].concat(),
             ..outcome
         }))),
-        Err(_) => end_stalled(env, call, outstanding).await,
+        Err(_) => end_stalled(runner, call, outstanding).await,
     }
 }
 
 /// Finds the result of a call that has stalled. Its threads and commands may still be running, so
 /// the absence of its effect does not show that it has failed.
 async fn end_stalled(
-    env: &NodeEnv,
+    runner: &CallRunner,
     call: &NodeCall,
     outstanding: &OutstandingWork,
 ) -> Result<StepResult, Fault> {
@@ -163,7 +153,7 @@ async fn end_stalled(
     } else {
         Fault::new(FaultCode::OutcomeUnknown, format!("{text}, and may still take effect"))
     };
-    Ok(recovered_result(recover(env, call).await?).unwrap_or(StepResult::Failed(fault)))
+    Ok(recovered_result(recover(runner, call).await?).unwrap_or(StepResult::Failed(fault)))
 }
 
 /// Whether a late effect of the call could destroy data that a later job or guest has written.
@@ -192,30 +182,30 @@ pub(crate) fn endangers_data(call: &NodeCall) -> bool {
 
 /// Finds out how an interrupted call ended, and executes it if it had not started.
 async fn resume(
-    env: &NodeEnv,
+    runner: &CallRunner,
     call: &NodeCall,
     outstanding: &OutstandingWork,
 ) -> Result<StepResult, Fault> {
     tracing::info!(call = call.wire_name(), "checking the outcome of an interrupted step");
-    match recovered_result(recover(env, call).await?) {
+    match recovered_result(recover(runner, call).await?) {
         Some(result) => Ok(result),
-        None => execute(env, call, outstanding).await,
+        None => execute(runner, call, outstanding).await,
     }
 }
 
 /// Ends the emulator of a start that was dropped before its guest began, as the recovery after a
 /// crash does. It would keep the locks of the disks, for which a failover waits.
-pub(super) async fn roll_back_dropped(env: &NodeEnv, call: &NodeCall) {
+pub(super) async fn roll_back_dropped(runner: &CallRunner, call: &NodeCall) {
     if matches!(call, NodeCall::InstanceStart(_))
-        && let Err(fault) = recover(env, call).await
+        && let Err(fault) = recover(runner, call).await
     {
         tracing::warn!(fault = fault.one_line(), "could not roll back an abandoned start");
     }
 }
 
-async fn recover(env: &NodeEnv, call: &NodeCall) -> Result<Recovery, Fault> {
+async fn recover(runner: &CallRunner, call: &NodeCall) -> Result<Recovery, Fault> {
     let timeout = TimeoutClass::Urgent.duration();
-    tokio::time::timeout(timeout, handler(call).recover(env)).await.map_err(|_| {
+    tokio::time::timeout(timeout, runner.handlers.recover(call)).await.map_err(|_| {
         let text =
             format!("no answer within {timeout:?} about the outcome of {}", call.wire_name());
         Fault::new(FaultCode::DeadlineExceeded, text)

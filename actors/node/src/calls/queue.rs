@@ -14,9 +14,9 @@ use gantry_wire::TraceId;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
+use super::CallRunner;
 use super::deadline::with_deadline_handle;
 use super::flow::{CallEnd, perform, roll_back_dropped};
-use crate::env::NodeEnv;
 use crate::fencing::run_while_awaited;
 use crate::reports::wait::PendingReport;
 
@@ -88,8 +88,7 @@ impl CallQueue {
 pub(crate) trait CallActor: Actor {
     fn queue(&mut self) -> &mut CallQueue;
 
-    /// The state that all actors of the node share.
-    fn env(&self) -> &Arc<NodeEnv>;
+    fn runner(&self) -> &Arc<CallRunner>;
 
     /// The target that calls to this actor must have.
     fn target(&self) -> CallTarget;
@@ -142,7 +141,7 @@ pub(crate) fn enqueue_call<A: CallActor>(
         );
         return reply.send(Err(Fault::new(FaultCode::InternalError, text)));
     }
-    if actor.env().is_closing() {
+    if actor.runner().env.is_closing() {
         return tracing::info!(step = %message.step, "call not started: the node is shutting down");
     }
     let queue = actor.queue();
@@ -160,7 +159,7 @@ pub(crate) fn enqueue_call<A: CallActor>(
 /// Stops starting calls. Returns `false`, and changes nothing, if a call is running, the queue is
 /// already paused, or the node is shutting down.
 pub(crate) fn pause_calls<A: CallActor>(actor: &mut A) -> bool {
-    let is_open = !actor.env().is_closing();
+    let is_open = !actor.runner().env.is_closing();
     let queue = actor.queue();
     let can_pause = is_open && queue.running.is_empty() && !queue.is_paused;
     queue.is_paused |= can_pause;
@@ -177,7 +176,7 @@ pub(crate) fn resume_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
 fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
     while let Some(waiting) = actor.queue().take_next() {
         let WaitingCall { message, reply, deadline, trace } = waiting;
-        if Instant::now() >= deadline || actor.env().is_closing() {
+        if Instant::now() >= deadline || actor.runner().env.is_closing() {
             tracing::info!(
                 step = %message.step,
                 "call not started: the caller is no longer waiting"
@@ -187,7 +186,7 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         actor.queue().running.insert(message.step);
         actor.on_call_started(&message);
         let deadline_handle = actor.deadline_handle();
-        let env = Arc::clone(actor.env());
+        let runner = Arc::clone(actor.runner());
         let system = ctx.system().clone();
         let outstanding = actor.outstanding_work(&message.call);
         let step = message.step;
@@ -196,12 +195,12 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         let span = tracing::info_span!("node_call", trace = trace.map(display), %step, call);
         let answer_span = span.clone();
         let work = async move {
-            let guard = env.track_call();
-            let performing = perform(&env, &message, &outstanding);
+            let guard = runner.env.track_call();
+            let performing = perform(&runner, &message, &outstanding);
             let performing = with_deadline_handle(deadline_handle, performing);
-            let ended = run_while_awaited(&system, &env, &message, performing).await;
+            let ended = run_while_awaited(&system, &runner.fencing, &message, performing).await;
             if ended.is_err() {
-                roll_back_dropped(&env, &message.call).await;
+                roll_back_dropped(&runner, &message.call).await;
             }
             let ended = ended.unwrap_or_else(CallEnd::OutcomeUnknown);
             (message, ended, guard)
@@ -234,7 +233,7 @@ fn send_answer<A: CallActor>(
             let Some(report) = actor.on_call_ended(message, Some(&answer), ctx) else {
                 return reply.send(answer);
             };
-            let guard = actor.env().track_call();
+            let guard = actor.runner().env.track_call();
             ctx.spawn_then(report.wait().in_current_span(), move |_, (), _| {
                 reply.send(answer);
                 drop(guard);

@@ -87,6 +87,8 @@ pub(crate) async fn run_as_master(
 }
 
 impl CallHandler for NodeRunHooks {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let directory = self.phase.directory(&self.hook);

@@ -22,6 +22,8 @@ use crate::env::{NodeEnv, pool_fault};
 const RESET_DELAY: Duration = Duration::from_secs(5);
 
 impl CallHandler for NodeRunRestricted {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let scripts = Arc::clone(&env.scripts);
@@ -46,6 +48,8 @@ impl CallHandler for NodeRunRestricted {
 }
 
 impl CallHandler for NodePowerCycle {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             if env.read_boot_id().await? != self.boot {

@@ -16,7 +16,7 @@ use gantry_model::units::MiB;
 use gantry_storage::{Storage, StorageError, UserSnapshots, copy_range};
 use gantry_wire::ErrorChain;
 
-use super::transfer::{attach_as_device, run_disk_io};
+use super::io::{attach_as_device, run_disk_io};
 use super::{
     disk_label, ensure_not_in_use, is_worth_reporting, recover_by_repeating, storage_of,
     track_disk_writes,
@@ -130,6 +130,8 @@ async fn copy(
 }
 
 impl CallHandler for DiskClone {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("clone {}", disk_label(&self.from));

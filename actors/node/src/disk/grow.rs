@@ -14,7 +14,6 @@ use super::{disk_label, storage_of};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-use crate::instance;
 
 /// Looks up a disk, and fails if it does not exist.
 async fn find_existing(storage: &dyn Storage, disk: &Volume) -> Result<DiskInfo, StorageError> {
@@ -45,6 +44,8 @@ pub(crate) async fn query_disk_capacity(env: &NodeEnv, disk: &Volume) -> Result<
 }
 
 impl CallHandler for DiskGrow {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("grow {} to {}", disk_label(&self.disk), self.disk.size);
@@ -80,12 +81,14 @@ impl CallHandler for DiskGrow {
 }
 
 impl CallHandler for InstanceResizeDisk {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let disk = &self.disk;
             let attempted = format!("tell the guest the new size of {}", disk_label(disk));
             let to_fault = |error| guest_fault(&error, &attempted);
-            let hypervisor = instance::hypervisor(env, self.hypervisor, &attempted)?;
+            let hypervisor = env.hypervisor(self.hypervisor, &attempted)?;
             if hypervisor.query(disk.instance).await.map_err(to_fault)?.is_none() {
                 return Ok(CallOutcome::default());
             }

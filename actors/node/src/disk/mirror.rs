@@ -20,7 +20,7 @@ use super::{disk_label, recover_by_repeating, storage_of};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
-use crate::storage::replicas::Trigger;
+use crate::storage::Trigger;
 
 /// How often the sync state is polled. A shorter interval would poll faster than the state changes;
 /// a longer one would delay a migration after a quick sync.
@@ -44,6 +44,8 @@ pub(crate) async fn query_mirror_state(
 }
 
 impl CallHandler for DiskSetRole {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("make {} {}", disk_label(&self.disk), self.role.as_str());
@@ -92,6 +94,8 @@ async fn change_replica(
 }
 
 impl CallHandler for DiskChangeReplica {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let verb = match self.change {
@@ -163,6 +167,8 @@ async fn report_replicas(
 }
 
 impl CallHandler for NodeReportReplicas {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move { env.storage_actors.report_replicas().await.map(|()| CallOutcome::default()) }
             .boxed()
@@ -185,6 +191,8 @@ fn progress_outcome(disk: &Volume, before: MiB, missing: MiB, took: Duration) ->
 }
 
 impl CallHandler for DiskAwaitSync {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let disk = &self.disk;

@@ -1,34 +1,34 @@
 //! Handlers of the basic disk calls, and helpers for all calls that use disks.
 
 pub(crate) mod actor;
+pub(crate) mod attach;
 mod clone;
+pub(crate) mod dump_stream;
 pub(crate) mod grow;
+pub(crate) mod io;
 pub(crate) mod links;
 pub(crate) mod mirror;
 pub(crate) mod transfer;
 pub(crate) mod units;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::config::images::{is_download, strip_query};
 use gantry_model::config::{DiskLocation, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, DiskActivate, DiskCopy, DiskCreate, DiskFence, DiskRemove,
-    DiskRename, DiskWipe, DiskWriteImage, Recovery,
+    DiskRename, DiskWipe, Recovery,
 };
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
-use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
+use gantry_storage::{DiskIntent, Storage, StorageError};
 use tokio::time::Instant;
 
-use self::links;
 use crate::call_output::Reporter;
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
@@ -47,7 +47,7 @@ pub(crate) fn disk_label(disk: &Volume) -> String {
     format!("disk {}", disk.index)
 }
 
-pub(super) async fn recover(env: &NodeEnv, disk: &Volume, intent: DiskIntent<'_>) -> Recovery {
+pub(crate) async fn recover(env: &NodeEnv, disk: &Volume, intent: DiskIntent<'_>) -> Recovery {
     match storage_of(env, disk, "check the state of a disk") {
         Ok(storage) => storage.recover(intent).await,
         // The backend has been removed from the node's configuration, so the disk is inaccessible.
@@ -67,6 +67,8 @@ async fn warn_of_unlisted_parameters(storage: &dyn Storage, disk: &Volume) -> Ve
 }
 
 impl CallHandler for DiskCreate {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("create {}", disk_label(&self.disk));
@@ -86,13 +88,15 @@ impl CallHandler for DiskCreate {
 }
 
 impl CallHandler for DiskRemove {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("remove {}", disk_label(&self.disk));
             let storage = storage_of(env, &self.disk, &attempted)?;
             ensure_not_in_use(env, &self.disk, &attempted).await?;
             // It may still be attached from the guest's last run.
-            disk_links::remove(env, &self.disk).await;
+            links::remove(env, &self.disk).await;
             let detached = storage.detach(&self.disk).await;
             detached.map_err(|error| disk_fault(&error, &attempted))?;
             let removed = if self.undoes_creation {
@@ -113,6 +117,8 @@ impl CallHandler for DiskRemove {
 }
 
 impl CallHandler for DiskRename {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("make {} of {}", disk_label(&self.disk), self.from);
@@ -154,6 +160,8 @@ pub(crate) async fn await_closed(storage: &dyn Storage, disk: &Volume) -> Result
 }
 
 impl CallHandler for DiskActivate {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let disk = &self.disk;
@@ -163,7 +171,7 @@ impl CallHandler for DiskActivate {
             let to_fault = |error| disk_fault(&error, &attempted);
             if self.active {
                 let device = storage.attach(disk).await.map_err(to_fault)?;
-                disk_links::add(env, disk, &device, None).await;
+                links::add(env, disk, &device, None).await;
                 let outcome = match device {
                     Device::Path(path) => Self::outcome(path.display().to_string()),
                     Device::Record | Device::Rbd(_) => CallOutcome::default(),
@@ -172,7 +180,7 @@ impl CallHandler for DiskActivate {
                 return Ok(CallOutcome { warnings, ..outcome });
             }
             ensure_not_in_use(env, disk, &attempted).await?;
-            disk_links::remove(env, disk).await;
+            links::remove(env, disk).await;
             if let Some(mirror) = storage.capabilities().mirror {
                 mirror.stop(disk).await.map_err(to_fault)?;
             } else {
@@ -190,6 +198,8 @@ impl CallHandler for DiskActivate {
 }
 
 impl CallHandler for DiskFence {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("keep other nodes from writing to {}", disk_label(&self.disk));
@@ -233,6 +243,8 @@ pub(crate) async fn record_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<Strin
 }
 
 impl CallHandler for DiskCopy {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("copy {} to {}", self.from.location, self.disk.location);
@@ -277,7 +289,7 @@ pub(crate) async fn write_raw_image(
         None
     } else {
         let path = image.clone();
-        transfer::run_disk_io(env, move || path.metadata()).await.ok().map(|file| file.len())
+        io::run_disk_io(env, move || path.metadata()).await.ok().map(|file| file.len())
     };
     let start = Progress::start(Activity::Dump { disk: disk.index }, total);
     track_disk_writes(env, disk, start, env.content.write_raw(storage, disk, image)).await
@@ -325,53 +337,13 @@ pub(crate) async fn find_hypervisor_using(
     Ok(None)
 }
 
-impl CallHandler for DiskWriteImage {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        async move {
-            let shown =
-                if is_download(&self.image) { strip_query(&self.image) } else { &self.image };
-            let attempted = format!("write image {shown} to {}", disk_label(&self.disk));
-            let storage = storage_of(env, &self.disk, &attempted)?;
-            if is_download(&self.image) {
-                let disk = &self.disk;
-                let image = ImageUuid(self.disk.uuid.0);
-                let write =
-                    async |raw: PathBuf| Ok(write_raw_image(env, &*storage, disk, raw).await?);
-                let written =
-                    crate::image::with_raw_image(env, image, &self.image, disk.instance, write)
-                        .await;
-                written.map_err(|error| crate::export::dump::transfer_fault(&error, &attempted))?;
-                return Ok(CallOutcome::default());
-            }
-            // The size of a compressed image is known only once it has been unpacked.
-            let start = Progress::start(Activity::Dump { disk: self.disk.index }, None);
-            let write = env.content.write_image(&*storage, &self.disk, Path::new(&self.image));
-            let written = track_disk_writes(env, &self.disk, start, write).await;
-            let format = written.map_err(|error| disk_fault(&error, &attempted))?;
-            Ok(CallOutcome::with_notes(conversion_notes(&self.image, format)))
-        }
-        .boxed()
-    }
-
-    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        recover_by_repeating()
-    }
-}
-
-/// The notes for the job's log if an image was unpacked or converted.
-fn conversion_notes(image: &str, format: ImageFormat) -> Vec<String> {
-    match format {
-        ImageFormat::Raw => Vec::new(),
-        format if format.is_compressed() => vec![format!("Unpacked {image} ({format})")],
-        format => vec![format!("Converted {image} from {format} to raw")],
-    }
-}
-
 /// The job's log reports the first chunk of a disk, and each chunk that takes at least this long.
 /// A disk has at most 50 chunks, so one whose chunks are quicker is finished within five seconds.
 const SLOW_CHUNK_DURATION: Duration = Duration::from_millis(100);
 
 impl CallHandler for DiskWipe {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("wipe {} from offset {}", disk_label(&self.disk), self.offset);

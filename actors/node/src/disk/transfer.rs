@@ -4,40 +4,32 @@
 //! sends only a disk that the master has told it to offer, and only to the node that the master
 //! named.
 
-use std::error::Error;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_host::Device;
-use gantry_link::BulkStream;
-use gantry_model::config::Volume;
+use gantry_link::{BulkError, BulkStream};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, DiskFetch, DiskOffer, DiskVersion, Recovery,
 };
 use gantry_model::rpc::progress::{Activity, Progress};
-use gantry_runtime::BulkKind;
-use gantry_storage::{RangeReader, RangeWriter, Storage, StorageError};
+use gantry_runtime::{BulkKind, System};
+use gantry_storage::{RangeReader, RangeWriter};
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
 use super::clone::{close_version, open_version};
+use super::io::{Failure, attach_as_device, read_batch, run_disk_io};
 use super::{disk_label, ensure_not_in_use, recover_by_repeating, storage_of, track_disk_writes};
-use crate::bulk::connect;
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
-use crate::transfers::{Grant, Subject};
-
-/// How many bytes are collected for one call on the writing thread. Smaller batches cost more
-/// calls; larger ones stall the stream for longer.
-const BATCH_BYTES: usize = 1 << 20;
-
-pub(crate) type Failure = Box<dyn Error + Send + Sync>;
+use crate::streams::{accept, connect};
+use crate::transfers::{Grant, StreamWork, Subject};
 
 /// The header of a bulk stream that requests a byte range of a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,24 +45,9 @@ impl BulkKind for DiskPart {
     type Header = Self;
 }
 
-pub(crate) async fn attach_as_device(
-    storage: &dyn Storage,
-    disk: &Volume,
-) -> Result<PathBuf, StorageError> {
-    match storage.attach(disk).await? {
-        Device::Path(path) => Ok(path),
-        Device::Record | Device::Rbd(_) => Err(StorageError::NoData(disk.template())),
-    }
-}
-
-pub(crate) async fn run_disk_io<T: Send + 'static>(
-    env: &NodeEnv,
-    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-) -> Result<T, Failure> {
-    Ok(env.content.run_blocking("copy a disk", move || Ok(work())).await??)
-}
-
 impl CallHandler for DiskOffer {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("offer {} to another node", disk_label(&self.disk));
@@ -95,13 +72,27 @@ impl CallHandler for DiskOffer {
     }
 }
 
+/// Serves disks to the nodes that they were offered to.
+pub(crate) fn accept_streams(system: &System, env: &Arc<NodeEnv>) -> Result<(), BulkError> {
+    accept::<DiskPart, _, _>(
+        system,
+        env,
+        |env, peer, part| env.transfers.read(|grants| grants.device(peer.node.into(), part.disk)),
+        |env, peer, part, stream| {
+            let peer = peer.node.into();
+            let own_env = Arc::clone(env);
+            env.transfers.serve(peer, move |grants| {
+                let subject = Subject::Disk(part.disk);
+                let device = grants.device(peer, part.disk)?;
+                let future = send_part(own_env, device, part, stream).boxed();
+                Ok(StreamWork { subject, writes_here: false, future })
+            });
+        },
+    )
+}
+
 /// Sends a range. On failure the stream lacks its final frame, which the receiver detects.
-pub(crate) async fn send_part(
-    env: Arc<NodeEnv>,
-    device: PathBuf,
-    part: DiskPart,
-    mut stream: BulkStream,
-) {
+async fn send_part(env: Arc<NodeEnv>, device: PathBuf, part: DiskPart, mut stream: BulkStream) {
     let send = async {
         let mut reader =
             run_disk_io(&env, move || RangeReader::open(&device, part.bytes, part.compression))
@@ -117,22 +108,6 @@ pub(crate) async fn send_part(
     if let Err(error) = send.await {
         tracing::warn!(disk = %part.disk, error = %ErrorChain(&*error), "could not send a disk");
     }
-}
-
-/// Reads one batch for the writing thread. Returns whether the stream has ended.
-pub(crate) async fn read_batch(
-    stream: &mut BulkStream,
-    batch: &mut Vec<bytes::Bytes>,
-) -> Result<bool, Failure> {
-    let mut n_bytes = 0;
-    while n_bytes < BATCH_BYTES {
-        let Some(next) = stream.reader.read().await? else { return Ok(true) };
-        // Report progress per chunk, because zeros fill a batch very slowly.
-        gantry_host::stall::report_progress();
-        n_bytes += next.len();
-        batch.push(next);
-    }
-    Ok(false)
 }
 
 async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, Failure> {
@@ -159,6 +134,8 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
 }
 
 impl CallHandler for DiskFetch {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let label = disk_label(&self.disk);

@@ -62,6 +62,8 @@ fn recover_by_repeating() -> BoxFuture<'static, Recovery> {
 }
 
 impl CallHandler for StorageModify {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("change device {}", self.name);
@@ -81,6 +83,8 @@ impl CallHandler for StorageModify {
 }
 
 impl CallHandler for StorageRepair {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("repair volume group {}", self.group);

@@ -11,8 +11,7 @@ use crate::calls::CallHandler;
 use crate::disk::{await_closed, disk_label, recover_by_repeating, storage_of};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-use crate::instance::hypervisor;
-use crate::migration::live_copy::release_guest;
+use crate::hypervisor::copies::release_guest;
 
 const ERROR_CONTEXT: &str = "capture the disks";
 
@@ -56,7 +55,7 @@ async fn take_snapshots(
 }
 
 async fn execute_capture(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault> {
-    let hypervisor = &*hypervisor(env, call.hypervisor, ERROR_CONTEXT)?;
+    let hypervisor = &*env.hypervisor(call.hypervisor, ERROR_CONTEXT)?;
     let release = async || {
         release_guest(hypervisor, call.instance, &[])
             .await
@@ -81,6 +80,8 @@ async fn execute_capture(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOu
 }
 
 impl CallHandler for InstanceCapture {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         execute_capture(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
     }

@@ -19,10 +19,11 @@ use gantry_storage::DumpReader;
 use gantry_wire::{Access, BootId, ErrorChain, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::dump::{Sink, Source, TransferControl, copy_dump, read_status, send_status};
-use crate::backup::sources::open_disk_read_only;
+use crate::disk::dump_stream::{
+    Sink, Source, TransferControl, copy_dump, read_status, send_status,
+};
 use crate::disk::ensure_not_in_use;
-use crate::disk::transfer::{Failure, run_disk_io};
+use crate::disk::io::{Failure, open_disk_read_only, run_disk_io};
 use crate::env::NodeEnv;
 
 /// The header of a bulk stream, which selects what the source cluster sends.

@@ -2,9 +2,6 @@
 //!
 //! A dump flows between the disk's device (or the OS script) and the export file, which may be on
 //! another node. Nothing is stored in between.
-//!
-//! The node that has the export sends a status: an empty message for success, or the reason for the
-//! failure. It sends the status after a dump that it receives, and before a dump that it sends.
 
 use std::fs::File;
 use std::io;
@@ -12,181 +9,34 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_backup::BackupError;
-use gantry_hv::{DeadlineState, ShutdownDeadline};
-use gantry_link::{BulkError, BulkStream};
-use gantry_model::errors::{Fault, FaultCode, FaultDetail};
+use gantry_link::BulkStream;
+use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::rpc::calls::{
     CallOutcome, DumpDirection, InstanceDump, InstanceRunOsScript, Recovery,
 };
-use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
 use gantry_wire::ErrorChain;
 
 use super::open;
-use crate::bulk::connect;
-use crate::call_output::Reporter;
 use crate::calls::CallHandler;
-use crate::calls::deadline::call_deadline;
-use crate::disk::transfer::{Failure, attach_as_device, read_batch, run_disk_io};
+use crate::disk::attach::detach_all;
+use crate::disk::dump_stream::{
+    Sink, Source, TransferControl, copy_dump, read_status, send_status,
+};
+use crate::disk::io::{Canceled, Failure, attach_as_device, run_disk_io, transfer_fault};
 use crate::disk::{await_closed, disk_label, ensure_not_in_use, recover_by_repeating, storage_of};
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
-use crate::instance::detach_all;
 use crate::os_script;
+use crate::streams::connect;
 use crate::transfers::DumpFile;
-
-/// The deadline of a dump, longer than any dump takes. The call's timeout ends a dump that stalls.
-pub(crate) const DUMP_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// How long the other node may take to report why it stopped reading.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Size limit for the status message, which is longer than any error message.
-const STATUS_BYTES_MAX: usize = 4096;
-
-/// Terminates the status message.
-const STATUS_END: u8 = 0;
-
-pub(crate) enum Source<'a> {
-    Local(DumpReader),
-    Stream(&'a mut BulkStream, Option<Bytes>),
-}
-
-pub(crate) enum Sink<'a> {
-    Local(DumpWriter),
-    Stream(&'a mut BulkStream),
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("it was canceled")]
-pub(crate) struct Canceled;
-
-/// The total is unknown if an OS script produces or consumes the dump.
-fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
-    Progress {
-        activity: Activity::Dump { disk: call.disk.index },
-        done: n_bytes,
-        total: call.script.is_none().then(|| call.size.bytes()),
-        remaining: None,
-        seconds_left: None,
-    }
-}
-
-/// The deadline of a transfer, and the call for which it reports progress.
-pub(crate) struct TransferControl<'a>(ShutdownDeadline, Option<&'a InstanceDump>);
-
-impl From<ShutdownDeadline> for TransferControl<'_> {
-    fn from(deadline: ShutdownDeadline) -> Self {
-        Self(deadline, None)
-    }
-}
-
-impl<'a> TransferControl<'a> {
-    /// Creates the control for the serving node, which has no call. Its transfer ends with the
-    /// stream.
-    pub(crate) fn without_call() -> Self {
-        Self(DUMP_TIMEOUT.into(), None)
-    }
-
-    fn for_call(call: &'a InstanceDump) -> Self {
-        Self(call_deadline(DUMP_TIMEOUT), Some(call))
-    }
-}
-
-/// Copies a dump from `source` to `sink`, and finishes the sink.
-pub(crate) async fn copy_dump(
-    env: &NodeEnv,
-    mut source: Source<'_>,
-    mut sink: Sink<'_>,
-    TransferControl(mut deadline, call): TransferControl<'_>,
-) -> Result<(), Failure> {
-    let mut reporter = call.map(|call| (call, Reporter::new(&env.call_output, call.disk.instance)));
-    let mut has_ended = false;
-    while !has_ended {
-        if deadline.state() == DeadlineState::Canceled {
-            return Err(Canceled.into());
-        }
-        let mut batch = Vec::new();
-        source = match source {
-            Source::Local(mut reader) => {
-                let read = move || reader.next_frame().map(|frame| (reader, frame));
-                let (reader, frame) = run_disk_io(env, read).await?;
-                has_ended = frame.is_none();
-                batch.extend(frame);
-                Source::Local(reader)
-            }
-            Source::Stream(stream, first) => {
-                batch.extend(first);
-                has_ended = read_batch(stream, &mut batch).await?;
-                Source::Stream(stream, None)
-            }
-        };
-        sink = match sink {
-            Sink::Local(mut writer) => {
-                let write =
-                    move || batch.iter().try_for_each(|bytes| writer.write(bytes)).map(|()| writer);
-                Sink::Local(run_disk_io(env, write).await?)
-            }
-            Sink::Stream(stream) => {
-                for bytes in batch {
-                    stream.writer.write(bytes).await?;
-                }
-                Sink::Stream(stream)
-            }
-        };
-        let n_bytes = match (&source, &sink) {
-            (Source::Local(reader), _) => reader.n_bytes(),
-            (_, Sink::Local(writer)) => writer.n_bytes(),
-            _ => 0,
-        };
-        if let Some((call, reporter)) = &mut reporter {
-            reporter.report(progress(call, n_bytes));
-        }
-    }
-    match sink {
-        Sink::Local(writer) => run_disk_io(env, move || writer.finish().map(drop)).await,
-        Sink::Stream(stream) => Ok(stream.writer.finish().await?),
-    }
-}
-
-/// Sends the status message: the text of `failure`, or nothing for success.
-pub(crate) async fn send_status(
-    stream: &mut BulkStream,
-    failure: Option<&Failure>,
-) -> Result<(), Failure> {
-    let reason = failure.map(|error| ErrorChain(&**error).to_string()).unwrap_or_default();
-    let text = reason
-        .bytes()
-        .filter(|byte| *byte != STATUS_END)
-        .take(STATUS_BYTES_MAX)
-        .chain([STATUS_END]);
-    Ok(stream.writer.write(text.collect()).await?)
-}
-
-/// Reads the status message. The inner result has the bytes that followed it, or the failure that
-/// the other node reported.
-pub(crate) async fn read_status(
-    stream: &mut BulkStream,
-) -> Result<Result<Bytes, Failure>, Failure> {
-    let mut reason = Vec::new();
-    while reason.len() <= STATUS_BYTES_MAX {
-        let Some(bytes) = stream.reader.read().await? else { break };
-        let end = bytes.iter().position(|byte| *byte == STATUS_END);
-        reason.extend_from_slice(&bytes[..end.unwrap_or(bytes.len())]);
-        match end {
-            Some(end) if reason.is_empty() => return Ok(Ok(bytes.slice(end + 1..))),
-            Some(_) => return Ok(Err(String::from_utf8_lossy(&reason).into())),
-            None => {}
-        }
-    }
-    Err("the other node did not answer".into())
-}
 
 /// Receives or sends a dump on the node that stores the export.
 pub(crate) async fn serve(
@@ -293,28 +143,6 @@ async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<()
     copy_dump(env, Source::Stream(&mut stream, Some(first)), Sink::Local(to), control).await
 }
 
-pub(crate) fn transfer_fault(error: &Failure, attempted: &str) -> Fault {
-    let code =
-        if error.is::<Canceled>() { FaultCode::Canceled } else { FaultCode::EnvironmentError };
-    let fault = Fault::new(code, ErrorChain(&**error).to_string()).context(attempted);
-    match error.downcast_ref() {
-        Some(BackupError::WrongKey(_)) => fault.with_detail(FaultDetail::WrongRepositoryKey),
-        Some(BackupError::VerificationFailed(_, damaged)) => {
-            fault.with_detail(FaultDetail::DamagedBackups(damaged.clone()))
-        }
-        _ if is_interruption(error) => fault.into_retryable(),
-        _ => fault,
-    }
-}
-
-/// Whether the other node was unreachable or has gone away, as during a restart of its daemon.
-pub(crate) fn is_interruption(error: &Failure) -> bool {
-    matches!(
-        error.downcast_ref(),
-        Some(BulkError::Unreachable { .. } | BulkError::Interrupted { .. })
-    )
-}
-
 async fn dump_raw(
     env: &NodeEnv,
     call: &InstanceDump,
@@ -374,6 +202,8 @@ async fn dump_with_script(
 }
 
 impl CallHandler for InstanceDump {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let imports = matches!(self.direction, DumpDirection::Import { .. });

@@ -11,19 +11,25 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use gantry_link::BulkError;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::rpc::calls::{CallOutcome, NodeExport, Recovery};
 use gantry_model::rpc::facts::Fact;
+use gantry_runtime::System;
 use gantry_wire::ErrorChain;
 
+use self::cross_cluster::CrossClusterRequest;
 use self::directory::Exports;
 use super::disk::recover_by_repeating;
-use super::disk::transfer::{Failure, run_disk_io};
 use crate::calls::CallHandler;
+use crate::disk::io::{Failure, run_disk_io};
 use crate::env::{NodeEnv, pool_fault};
 use crate::services::handle::ActorError;
-use crate::transfers::{CrossClusterOffer, DumpAccess, DumpFile, Grant, Subject, Transfers};
+use crate::streams::accept;
+use crate::transfers::{
+    CrossClusterOffer, DumpAccess, DumpFile, Grant, StreamWork, Subject, Transfers,
+};
 
 pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Result<File, Failure> {
     let access = env.transfers.read(|grants| grants.dump_access(peer, dump))?;
@@ -100,6 +106,8 @@ async fn change_grants(transfers: &Transfers, call: NodeExport) -> Result<(), Ac
 }
 
 impl CallHandler for NodeExport {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let changed = change_grants(&env.transfers, self.clone()).await;
@@ -118,4 +126,36 @@ impl CallHandler for NodeExport {
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         recover_by_repeating()
     }
+}
+
+/// Serves dumps to other nodes, and instances to other clusters.
+pub(crate) fn accept_streams(system: &System, env: &Arc<NodeEnv>) -> Result<(), BulkError> {
+    accept::<DumpFile, _, _>(
+        system,
+        env,
+        |env, peer, dump| env.transfers.read(|grants| grants.dump_access(peer.node.into(), dump)),
+        |env, peer, dump, stream| {
+            let peer = peer.node.into();
+            let own_env = Arc::clone(env);
+            env.transfers.serve(peer, move |grants| {
+                let subject = Subject::Dumps(dump.instance);
+                let writes_here = matches!(grants.dump_access(peer, &dump)?, DumpAccess::Write(_));
+                let future = dump::serve(own_env, peer, dump, stream).boxed();
+                Ok(StreamWork { subject, writes_here, future })
+            });
+        },
+    )?;
+    accept::<CrossClusterRequest, _, _>(
+        system,
+        env,
+        |env, _, request| env.transfers.read(|grants| grants.offer(&request.secret)),
+        |env, peer, request, stream| {
+            let own_env = Arc::clone(env);
+            env.transfers.serve(peer.node.into(), move |grants| {
+                let subject = Subject::CrossCluster(grants.offer(&request.secret)?.instance);
+                let future = cross_cluster::serve(own_env, request, stream).boxed();
+                Ok(StreamWork { subject, writes_here: false, future })
+            });
+        },
+    )
 }

@@ -24,20 +24,24 @@ use gantry_model::rpc::report::{GuestReport, NodeInfo};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_storage::ImageFile;
 use gantry_wire::ErrorChain;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-pub(crate) use self::last_measurement::LastMeasurement;
-use self::last_measurement::{AGE_MAX, REUSE_GUESTS_MIN, ReturnedMemory};
-pub(crate) use self::sent_tables::SentTables;
+use self::last_measurement::{AGE_MAX, LastMeasurement, REUSE_GUESTS_MIN, ReturnedMemory};
+use self::sent_tables::SentTables;
 use crate::backup::query_repository;
+use crate::delays::DelaySockets;
 use crate::disk::grow::query_disk_capacity;
 use crate::disk::mirror::query_mirror_state;
 use crate::disk::units::{query_units, query_volumes};
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
+use crate::health::neighbors::Neighbors;
 use crate::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT};
+use crate::instance::GuestHost;
 use crate::reports::feed::KnownGuests;
+use crate::services::handle::ActorHandle;
 
 /// How long collecting a fact may take before it is logged as slow. Most take milliseconds; a lower
 /// value logs every slow run of LVM.
@@ -46,9 +50,35 @@ const SLOW_THRESHOLD: Duration = Duration::from_secs(5);
 /// The node times out this long before the caller, so that the caller learns what was too slow.
 const REPLY_MARGIN: Duration = Duration::from_millis(500);
 
+/// What the answers come from.
+pub(crate) struct FactSources {
+    host: Arc<GuestHost>,
+    delays: Arc<ActorHandle<DelaySockets>>,
+    neighbors: Neighbors,
+    /// A cache that keeps the answers to jobs short.
+    sent_tables: Mutex<SentTables>,
+    /// A cache that saves a node with many guests from measuring each of them for every start.
+    last_measurement: Mutex<Option<LastMeasurement>>,
+    /// Lets concurrent queries use `last_measurement` in the order of their arrival.
+    measurement_lock: tokio::sync::Mutex<()>,
+}
+
+impl FactSources {
+    pub(crate) fn new(host: Arc<GuestHost>, delays: Arc<ActorHandle<DelaySockets>>) -> Self {
+        Self {
+            host,
+            delays,
+            neighbors: Neighbors::default(),
+            sent_tables: Mutex::default(),
+            last_measurement: Mutex::new(None),
+            measurement_lock: tokio::sync::Mutex::new(()),
+        }
+    }
+}
+
 /// Answers all queries in order, or fails with the one that was not answered before `deadline`.
 pub(crate) async fn gather(
-    env: Arc<NodeEnv>,
+    sources: Arc<FactSources>,
     queries: Vec<FactQuery>,
     known_guests: KnownGuests,
     deadline: Instant,
@@ -58,7 +88,7 @@ pub(crate) async fn gather(
     let own_deadline = deadline - REPLY_MARGIN.min(time_left / 10);
     let answer = |query: FactQuery| {
         let task = query.description();
-        let answering = answer_query(Arc::clone(&env), query, known_guests.clone());
+        let answering = answer_query(&sources, query, known_guests.clone());
         async move {
             let answered = tokio::time::timeout_at(own_deadline, answering).await;
             let seconds = started_at.elapsed().as_secs();
@@ -76,57 +106,59 @@ pub(crate) async fn gather(
 
 /// Answers one query. If the answer cannot be determined, it is *no* with a reason, because a
 /// logical unit must not decide on a guess.
-async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGuests) -> Fact {
+async fn answer_query(sources: &FactSources, query: FactQuery, known_guests: KnownGuests) -> Fact {
+    let env = &sources.host.env;
     let answer = match &query {
-        FactQuery::Node => measure_node(&env, known_guests, VERSION_TIMEOUT).await.map(Fact::Node),
-        FactQuery::NodeMemory => measure_for_start(&env, known_guests).await.map(Fact::Node),
+        FactQuery::Node => {
+            measure_node(sources, known_guests, VERSION_TIMEOUT).await.map(Fact::Node)
+        }
+        FactQuery::NodeMemory => measure_for_start(sources, known_guests).await.map(Fact::Node),
         FactQuery::NodeSince { base, with_storage } => {
             let measured = if *with_storage {
-                measure_node(&env, known_guests, VERSION_TIMEOUT).await
+                measure_node(sources, known_guests, VERSION_TIMEOUT).await
             } else {
-                measure_for_start(&env, known_guests).await
+                measure_for_start(sources, known_guests).await
             };
             measured.map(|mut info| {
-                env.sent_tables.lock().reduce(&mut info, *base);
+                sources.sent_tables.lock().reduce(&mut info, *base);
                 Fact::Node(info)
             })
         }
-        FactQuery::Guest { instance, hypervisor } => {
-            query_guest(&env, *hypervisor, *instance).await
-        }
+        FactQuery::Guest { instance, hypervisor } => query_guest(env, *hypervisor, *instance).await,
         FactQuery::BootId => env.read_boot_id().await.map(Fact::BootId),
-        FactQuery::Watchdog(timeout) => Ok(env.fencing.test_watchdog(*timeout)),
+        FactQuery::Watchdog(timeout) => Ok(sources.host.fencing.test_watchdog(*timeout)),
         FactQuery::Power(agent) => {
-            Box::pin(crate::power::fence_agent::query_power(&env, agent)).await
+            Box::pin(crate::power::fence_agent::query_power(env, agent)).await
         }
-        FactQuery::Host { name, must_be_free } => resolve_host(&env, name, *must_be_free).await,
+        FactQuery::Host { name, must_be_free } => resolve_host(env, name, *must_be_free).await,
         FactQuery::Movable { instance, hypervisor } => {
-            query_movable(&env, *hypervisor, *instance).await
+            query_movable(env, *hypervisor, *instance).await
         }
-        FactQuery::Guests => query_guests(&env).await,
-        FactQuery::CanRun(spec) => can_run(&env, spec, &known_guests).await,
+        FactQuery::Guests => query_guests(env).await,
+        FactQuery::CanRun(spec) => can_run(sources, spec, &known_guests).await,
         FactQuery::Mirror(disk) => {
-            query_mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
+            query_mirror_state(env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
-        FactQuery::DiskCapacity(disk) => query_disk_capacity(&env, disk).await,
+        FactQuery::DiskCapacity(disk) => query_disk_capacity(env, disk).await,
         FactQuery::FreeSpace { template, pool, enough } => {
-            query_free_space(&env, *template, pool, *enough).await
+            query_free_space(env, *template, pool, *enough).await
         }
         FactQuery::HealthCheck(request) => {
             // Boxed, because every query's future would otherwise be as large as this rare one.
-            let found = Box::pin(crate::health::examine(&env, request)).await;
+            let found =
+                Box::pin(crate::health::examine(&sources.host, &sources.neighbors, request)).await;
             Ok(Fact::HealthReport(Box::new(found)))
         }
         FactQuery::NetworkSurvey { host } => {
-            Box::pin(crate::network::private::survey(&env, host)).await
+            Box::pin(crate::network::private::survey(env, host)).await
         }
-        FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
-        FactQuery::Providers => crate::disk::units::query_providers(&env).await,
+        FactQuery::StorageUnits(kind) => query_units(env, *kind).await,
+        FactQuery::Providers => crate::disk::units::query_providers(env).await,
         FactQuery::OsDefinitions => {
-            crate::os_script::read_definitions(&env).await.map(Fact::OsDefinitions)
+            crate::os_script::read_definitions(env).await.map(Fact::OsDefinitions)
         }
-        FactQuery::Exports => crate::export::query_exports(&env, None).await,
-        FactQuery::Export { path } => crate::export::query_exports(&env, Some(path.clone())).await,
+        FactQuery::Exports => crate::export::query_exports(env, None).await,
+        FactQuery::Export { path } => crate::export::query_exports(env, Some(path.clone())).await,
         FactQuery::CrossClusterOffer { handshake } => {
             Ok(crate::export::cross_cluster::query_offer(handshake).await)
         }
@@ -135,7 +167,7 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGu
             let list = move |repository: OpenRepository| {
                 repository.read_catalog(instance.as_ref()).map(Fact::Catalog)
             };
-            Ok(query_repository(&env, repository, list).await)
+            Ok(query_repository(env, repository, list).await)
         }
         FactQuery::PrunePreview { repository, selection } => {
             let selection = selection.clone();
@@ -144,7 +176,7 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGu
             let list = move |repository: OpenRepository| {
                 repository.preview_prune(&selection, keep, &time_zone).map(Fact::Backups)
             };
-            Ok(query_repository(&env, repository, list).await)
+            Ok(query_repository(env, repository, list).await)
         }
         FactQuery::Backup { repository, instance, id } => {
             let instance = instance.clone();
@@ -152,26 +184,26 @@ async fn answer_query(env: Arc<NodeEnv>, query: FactQuery, known_guests: KnownGu
             let find = move |repository: OpenRepository| {
                 Ok(Fact::Export(Some(Box::new(repository.find(&instance, id)?))))
             };
-            Ok(query_repository(&env, repository, find).await)
+            Ok(query_repository(env, repository, find).await)
         }
         FactQuery::CallOutput { instance } => {
             let (lines, progress) = env.call_output.take(*instance).await;
             Ok(Fact::CallOutput { lines, progress })
         }
-        FactQuery::Volumes => query_volumes(&env).await,
-        FactQuery::Image { path } => query_image(&env, path).await,
+        FactQuery::Volumes => query_volumes(env).await,
+        FactQuery::Image { path } => query_image(env, path).await,
         FactQuery::DelaySocket => {
-            env.delays.open(env.random_uuid()).await.map(|path| Fact::DelaySocket { path })
+            sources.delays.open(env.random_uuid()).await.map(|path| Fact::DelaySocket { path })
         }
         FactQuery::Hooks { hook } => {
-            crate::commands::hooks::list_hook_scripts(&env, hook).await.map(Fact::Hooks)
+            crate::commands::hooks::list_hook_scripts(env, hook).await.map(Fact::Hooks)
         }
         FactQuery::HasAllocator { program } => {
-            let found = allocator::find(&env, program, "look for an iallocator").await;
+            let found = allocator::find(env, program, "look for an iallocator").await;
             found.map(|_| Fact::HasAllocator)
         }
         FactQuery::Allocator { program, options, request } => {
-            allocator::run(&env, program, options, request).await
+            allocator::run(env, program, options, request).await
         }
         FactQuery::NewAuthority => Ok(negative_fact("only the leader creates CAs")),
         FactQuery::MasterTasks => Ok(negative_fact("only the leader has these tasks")),
@@ -265,10 +297,11 @@ async fn query_guests(env: &NodeEnv) -> Result<Fact, Fault> {
 }
 
 async fn can_run(
-    env: &NodeEnv,
+    sources: &FactSources,
     spec: &GuestSpec,
     known_guests: &KnownGuests,
 ) -> Result<Fact, Fault> {
+    let env = &sources.host.env;
     let mut namesakes = known_guests.named(&spec.name);
     namesakes.retain(|guest| guest.instance != spec.instance && !guest.state.has_ended());
     // The list may be slightly stale, and contain the guest of an instance that was just removed.
@@ -312,7 +345,8 @@ async fn can_run(
     if let Err(fault) = crate::network::firewall::check(env, kind, &spec.nics) {
         return Ok(negative_fact(fault.message));
     }
-    let network_warnings = crate::network::private::require(env, kind, &spec.nics).await?;
+    let network_warnings =
+        crate::network::private::require(&sources.host.network, kind, &spec.nics).await?;
     let validating = async { hypervisor.validate(spec).await };
     let mut warnings = handle.guard(GUEST_TIMEOUT, validating).await?.map_err(to_fault)?;
     warnings.extend(network_warnings);
@@ -395,12 +429,12 @@ async fn query_resources(env: &NodeEnv, kernel: &KernelView) -> Result<Resources
 /// Measures the node's resources with these guests. A hypervisor whose first probe does not end
 /// within `version_timeout` is left out.
 pub(crate) async fn measure_node(
-    env: &NodeEnv,
+    sources: &FactSources,
     guests: KnownGuests,
     version_timeout: Duration,
 ) -> Result<NodeInfo, Fault> {
-    let info = measure_memory(env, guests, ReturnedMemory::Measured, version_timeout).await?;
-    let storage = env.storage_actors.measure().await;
+    let info = measure_memory(sources, guests, ReturnedMemory::Measured, version_timeout).await?;
+    let storage = sources.host.env.storage_actors.measure().await;
     Ok(NodeInfo {
         pools: storage.pools,
         disk_problems: storage.disk_problems,
@@ -411,46 +445,47 @@ pub(crate) async fn measure_node(
 
 /// Answers [`FactQuery::NodeMemory`]. Shortly after a guest has ended, the free memory may be a
 /// little too low.
-async fn measure_for_start(env: &NodeEnv, guests: KnownGuests) -> Result<NodeInfo, Fault> {
-    measure_memory(env, guests, ReturnedMemory::MeasuredIfSignificant, VERSION_TIMEOUT).await
+async fn measure_for_start(sources: &FactSources, guests: KnownGuests) -> Result<NodeInfo, Fault> {
+    measure_memory(sources, guests, ReturnedMemory::MeasuredIfSignificant, VERSION_TIMEOUT).await
 }
 
 /// Like [`measure_node`], without the storage.
 async fn measure_memory(
-    env: &NodeEnv,
+    sources: &FactSources,
     guests: KnownGuests,
     returned: ReturnedMemory,
     version_timeout: Duration,
 ) -> Result<NodeInfo, Fault> {
+    let env = &sources.host.env;
     if guests.count() < REUSE_GUESTS_MIN {
         return measure_each_guest(env, guests, version_timeout).await;
     }
     // Concurrent queries share one measurement. They must also keep their order, because an older
     // list of guests looks as if a guest had ended. A slower measurement could not be reused.
-    let _guard = tokio::time::timeout(AGE_MAX, env.measurement_lock.lock()).await;
+    let _guard = tokio::time::timeout(AGE_MAX, sources.measurement_lock.lock()).await;
     let machine = env.measure_machine("measure the node").await?;
     let huge_free = MiB::from_bytes_floor(machine.memory_huge_free_bytes);
     let began = Instant::now();
-    if let Some(info) = reuse_measurement(env, &guests, returned, huge_free, began) {
+    if let Some(info) = reuse_measurement(sources, &guests, returned, huge_free, began) {
         return Ok(info);
     }
     let info = measure_each_guest(env, guests.clone(), version_timeout).await?;
     // A job must not miss a hypervisor that was still being probed.
     if info.hypervisors.len() == env.hypervisor_actors.all().len() {
         let last = LastMeasurement { began, guests, info: info.clone(), unmeasured: MiB(0) };
-        *env.last_measurement.lock() = Some(last);
+        *sources.last_measurement.lock() = Some(last);
     }
     Ok(info)
 }
 
 fn reuse_measurement(
-    env: &NodeEnv,
+    sources: &FactSources,
     guests: &KnownGuests,
     returned: ReturnedMemory,
     huge_free: MiB,
     now: Instant,
 ) -> Option<NodeInfo> {
-    let mut last = env.last_measurement.lock();
+    let mut last = sources.last_measurement.lock();
     let updated = last.take()?.update(guests, huge_free, now)?;
     let info = updated.answer(returned);
     *last = Some(updated);

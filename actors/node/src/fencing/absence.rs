@@ -9,6 +9,7 @@ use gantry_model::messages::{AbsenceAck, AnnounceAbsence, cluster_path};
 use gantry_runtime::System;
 use tokio::time::Instant;
 
+use super::NodeFencing;
 use crate::env::NodeEnv;
 
 /// How long a shutdown waits for guests to migrate away. The remaining ones still need time to shut
@@ -29,8 +30,8 @@ const RELEASE_GRACE: Duration = Duration::from_secs(5);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns when the node may go, or when the master has not allowed that in time.
-pub(crate) async fn announce(system: &System, env: &NodeEnv, kind: AbsenceKind) {
-    let fencing = &env.fencing;
+pub(crate) async fn announce(system: &System, fencing: &NodeFencing, kind: AbsenceKind) {
+    let env = &fencing.env;
     match kind {
         AbsenceKind::Shutdown => {
             wait_until_ready(system, env, kind).await;

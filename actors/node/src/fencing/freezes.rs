@@ -16,6 +16,7 @@ use gantry_runtime::System;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::NodeFencing;
 use crate::env::NodeEnv;
 
 /// The shortest pause of the daemon that counts as a freeze. With a higher value, the master could
@@ -61,15 +62,15 @@ impl FreezeDetector {
 }
 
 /// Starts the task without which an idle daemon would seem to have been frozen.
-pub(crate) fn watch_for_freezes(system: &System, env: &Arc<NodeEnv>) {
+pub(crate) fn watch_for_freezes(system: &System, fencing: &Arc<NodeFencing>) {
     // A sleeping task must not keep the journal open after the node has stopped.
-    let env = Arc::downgrade(env);
+    let fencing = Arc::downgrade(fencing);
     system.supervise("freezes", move || {
-        let env = Weak::clone(&env);
+        let fencing = Weak::clone(&fencing);
         async move {
-            while let Some(env) = env.upgrade().filter(|env| !env.is_closing()) {
-                env.fencing.freezes.tick();
-                drop(env);
+            while let Some(fencing) = fencing.upgrade().filter(|kept| !kept.env.is_closing()) {
+                fencing.freezes.tick();
+                drop(fencing);
                 tokio::time::sleep(TICK_INTERVAL).await;
             }
         }
@@ -83,12 +84,12 @@ pub(crate) fn watch_for_freezes(system: &System, env: &Arc<NodeEnv>) {
 /// If the job does not, or no master answers. The work is then dropped, as in a crash.
 pub(crate) async fn run_while_awaited<T>(
     system: &System,
-    env: &NodeEnv,
+    fencing: &NodeFencing,
     message: &CallNode,
     work: impl Future<Output = T>,
 ) -> Result<T, Fault> {
     let mut work = pin!(work);
-    let freezes = &env.fencing.freezes;
+    let freezes = &fencing.freezes;
     let mut handled_freeze = freezes.tick().filter(|ended_at| ended_at.elapsed() > BUFFERED_MAX);
     loop {
         let until_freeze = poll_fn(|cx| match freezes.tick() {
@@ -99,7 +100,7 @@ pub(crate) async fn run_while_awaited<T>(
             Ok(result) => return Ok(result),
             Err(freeze) => handled_freeze = freeze,
         }
-        confirm(system, env, message).await?;
+        confirm(system, &fencing.env, message).await?;
     }
 }
 

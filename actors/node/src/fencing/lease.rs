@@ -15,7 +15,7 @@ use gantry_runtime::System;
 use gantry_wire::{ErrorChain, NodeId, Role};
 use tokio::time::Instant;
 
-use crate::env::NodeEnv;
+use super::NodeFencing;
 
 /// The pause between renewals. Each costs the master a round trip to the voters; a higher value
 /// shortens the outage that a node survives.
@@ -28,21 +28,21 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks for a lease and renews it until it is released, unless that is already happening.
-pub(crate) fn start_renewals(system: &System, env: &Arc<NodeEnv>) {
-    let Ok(turn) = Arc::clone(&env.fencing.renewing).try_lock_owned() else { return };
+pub(crate) fn start_renewals(system: &System, fencing: &Arc<NodeFencing>) {
+    let Ok(turn) = Arc::clone(&fencing.renewing).try_lock_owned() else { return };
     let own_system = system.clone();
-    let env = Arc::clone(env);
+    let fencing = Arc::clone(fencing);
     system.supervise("lease", move || {
         let _kept_across_restarts = &turn;
         let system = own_system.clone();
-        let env = Arc::clone(&env);
-        LeaseHolder { system, env, armed_for: None, relay: None }.run()
+        let fencing = Arc::clone(&fencing);
+        LeaseHolder { system, fencing, armed_for: None, relay: None }.run()
     });
 }
 
 struct LeaseHolder {
     system: System,
-    env: Arc<NodeEnv>,
+    fencing: Arc<NodeFencing>,
     /// The lease for which this task has started the watchdog.
     armed_for: Option<Revision>,
     /// The Raft member that passes the requests on, if the master itself was unreachable.
@@ -51,16 +51,16 @@ struct LeaseHolder {
 
 impl LeaseHolder {
     async fn run(mut self) {
-        while !self.env.is_closing() {
+        while !self.fencing.env.is_closing() {
             let pause = self.renew().await;
-            if !self.env.fencing.may_hold_lease() && self.armed_for.is_none() {
+            if !self.fencing.may_hold_lease() && self.armed_for.is_none() {
                 self.allow_starts(true);
                 return;
             }
             tokio::time::sleep(pause).await;
         }
-        if self.env.fencing.may_hold_lease() && !self.disarm_if_idle().await {
-            self.env.fencing.watchdog.close();
+        if self.fencing.may_hold_lease() && !self.disarm_if_idle().await {
+            self.fencing.watchdog.close();
             tracing::warn!(
                 "the watchdog stays armed, and resets this machine unless the daemon returns and \
                  reaches a master in time"
@@ -75,7 +75,7 @@ impl LeaseHolder {
             Ok(LeaseVerdict::Feed(lease)) => {
                 if let Err(fault) = self.feed(lease, asked_at).await {
                     tracing::error!(fault = fault.one_line(), "giving up the watchdog lease");
-                    *self.env.fencing.failure.lock() = Some((Instant::now(), fault.one_line()));
+                    *self.fencing.failure.lock() = Some((Instant::now(), fault.one_line()));
                 }
                 if lease.is_armed { RENEW_INTERVAL } else { RETRY_DELAY }
             }
@@ -98,7 +98,7 @@ impl LeaseHolder {
     }
 
     async fn ask(&self) -> Result<LeaseVerdict, Fault> {
-        let watchdog = if self.env.fencing.is_watchdog_broken() {
+        let watchdog = if self.fencing.is_watchdog_broken() {
             WatchdogStatus::Broken
         } else {
             self.armed_for.map_or(WatchdogStatus::Ready, WatchdogStatus::Armed)
@@ -110,7 +110,9 @@ impl LeaseHolder {
             }
             None => {
                 let cluster = self.system.actor_ref::<RenewLease>(cluster_path());
-                cluster.ask(RenewLease { node: self.env.node, watchdog }, GRANT_AGE_MAX).await
+                cluster
+                    .ask(RenewLease { node: self.fencing.env.node, watchdog }, GRANT_AGE_MAX)
+                    .await
             }
         };
         answer.map_err(|error| Fault::from_ask(&error))?
@@ -126,7 +128,7 @@ impl LeaseHolder {
     }
 
     async fn feed(&mut self, lease: Lease, asked_at: Instant) -> Result<(), Fault> {
-        let fencing = &self.env.fencing;
+        let fencing = &self.fencing;
         // An earlier daemon may have died before it had flushed the marker.
         if !fencing.may_hold_lease() || (self.armed_for.is_none() && !lease.is_armed) {
             self.set_marker(true).await?;
@@ -154,7 +156,7 @@ impl LeaseHolder {
 
     async fn release(&mut self) -> Result<(), Fault> {
         self.allow_starts(true);
-        if self.armed_for.is_none() && !self.env.fencing.may_hold_lease() {
+        if self.armed_for.is_none() && !self.fencing.may_hold_lease() {
             return Ok(());
         }
         self.disarm()?;
@@ -163,13 +165,13 @@ impl LeaseHolder {
     }
 
     async fn handle_refusal(&mut self, reason: &str) {
-        if !self.env.fencing.may_hold_lease() {
+        if !self.fencing.may_hold_lease() {
             return;
         }
         if self.allow_starts(false) {
             tracing::warn!(reason, "cannot renew the watchdog lease; the machine may be reset");
         }
-        if self.env.hypervisor_actors.last_known_guests().guests.is_empty() {
+        if self.fencing.env.hypervisor_actors.last_known_guests().guests.is_empty() {
             self.disarm_if_idle().await;
         }
     }
@@ -177,10 +179,10 @@ impl LeaseHolder {
     /// Spares a machine that runs nothing. That needs no permission, because the marker stays.
     async fn disarm_if_idle(&mut self) -> bool {
         self.allow_starts(false);
-        if self.env.has_calls() {
+        if self.fencing.env.has_calls() {
             return false;
         }
-        for handle in self.env.hypervisor_actors.all() {
+        for handle in self.fencing.env.hypervisor_actors.all() {
             let Ok(listing) = handle.list(LIST_TIMEOUT).await else { return false };
             if !listing.guests.is_empty() || !listing.unreadable.is_empty() {
                 return false;
@@ -190,7 +192,7 @@ impl LeaseHolder {
     }
 
     fn disarm(&mut self) -> Result<(), Fault> {
-        self.env.fencing.watchdog.disarm().map_err(|error| {
+        self.fencing.watchdog.disarm().map_err(|error| {
             Fault::from_error(FaultCode::EnvironmentError, "disarm the watchdog", &error)
         })?;
         self.armed_for = None;
@@ -199,14 +201,17 @@ impl LeaseHolder {
 
     /// Returns the previous value.
     fn allow_starts(&self, is_allowed: bool) -> bool {
-        self.env.fencing.may_start_guests.send_replace(is_allowed)
+        self.fencing.may_start_guests.send_replace(is_allowed)
     }
 
     async fn set_marker(&self, is_set: bool) -> Result<(), Fault> {
-        let watchdog = Arc::clone(&self.env.fencing.watchdog);
+        let watchdog = Arc::clone(&self.fencing.watchdog);
         let attempted = "record the watchdog lease";
-        self.env
-            .run_path_io(attempted, &self.env.state_dir, move |_| watchdog.set_marker(is_set))
+        self.fencing
+            .env
+            .run_path_io(attempted, &self.fencing.env.state_dir, move |_| {
+                watchdog.set_marker(is_set)
+            })
             .await
     }
 }

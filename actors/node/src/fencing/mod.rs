@@ -38,6 +38,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(300);
 
 /// What the task that renews the lease shares with the rest of the node.
 pub(crate) struct NodeFencing {
+    env: Arc<NodeEnv>,
     watchdog: Arc<dyn Watchdog>,
     /// False while the master may rely on a watchdog that is not known to run.
     may_start_guests: watch::Sender<bool>,
@@ -52,8 +53,9 @@ pub(crate) struct NodeFencing {
 }
 
 impl NodeFencing {
-    pub(crate) fn new(watchdog: Arc<dyn Watchdog>) -> Self {
+    pub(crate) fn new(env: Arc<NodeEnv>, watchdog: Arc<dyn Watchdog>) -> Self {
         Self {
+            env,
             may_start_guests: watch::Sender::new(!watchdog.has_marker()),
             watchdog,
             failure: Mutex::new(None),
@@ -112,11 +114,11 @@ impl NodeFencing {
 }
 
 /// Waits until a guest may start here. The caller must be counted by [`NodeEnv::track_call`].
-pub(crate) async fn admit_guest(env: &NodeEnv) -> Result<(), Fault> {
-    if env.fencing.is_host_shutting_down() {
+pub(crate) async fn admit_guest(fencing: &NodeFencing) -> Result<(), Fault> {
+    if fencing.is_host_shutting_down() {
         return Err(Fault::new(FaultCode::WrongState, "the machine is shutting down"));
     }
-    let mut may_start = env.fencing.may_start_guests.subscribe();
+    let mut may_start = fencing.may_start_guests.subscribe();
     let waiting = async { may_start.wait_for(|may_start| *may_start).await.is_ok() };
     if tokio::time::timeout(START_TIMEOUT, waiting).await == Ok(true) {
         return Ok(());
@@ -124,7 +126,7 @@ pub(crate) async fn admit_guest(env: &NodeEnv) -> Result<(), Fault> {
     let text = format!(
         "this node cannot renew its watchdog lease, so a master could start its instances \
          elsewhere; if the other voting nodes are off and stay off, remove {}",
-        env.state_dir.join(WATCHDOG_MARKER_FILE).display()
+        fencing.env.state_dir.join(WATCHDOG_MARKER_FILE).display()
     );
     Err(Fault::new(FaultCode::WrongState, text))
 }

@@ -7,6 +7,7 @@ pub(crate) mod neighbors;
 mod shared_locks;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +21,12 @@ use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport, Problem}
 use gantry_storage::{Storage as _, StorageError};
 use gantry_wire::ErrorChain;
 
+use self::neighbors::Neighbors;
 use crate::env::NodeEnv;
 use crate::hypervisor::ANSWER_TIMEOUT;
+use crate::image::files::ImageFiles;
+use crate::instance::GuestHost;
+use crate::machine::Machine;
 use crate::storage::unresponsive_problem;
 
 /// How many disks are checked at once. A lower value takes too long with Ceph, which runs a program
@@ -32,7 +37,7 @@ const DISKS_AT_ONCE: usize = 4;
 const STORAGE_TIMEOUT: Duration = HEALTH_CHECK_TIMEOUT.saturating_sub(Duration::from_secs(10));
 
 /// Checks all backends at the same time, so that one that hangs does not hide the others' findings.
-async fn check_storage(env: &NodeEnv, check: &HealthCheck) -> HealthReport {
+async fn check_storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let mut templates = BTreeSet::from([DiskTemplate::Plain]);
     templates.extend(check.pools.iter().map(|(template, _)| *template));
     templates.extend(check.disks.iter().map(|disk| disk.template()));
@@ -58,7 +63,7 @@ async fn check_storage(env: &NodeEnv, check: &HealthCheck) -> HealthReport {
 
 /// Lets the backend's actor check it, and reports a backend that does not answer.
 async fn check_backend(
-    env: &NodeEnv,
+    env: &Arc<NodeEnv>,
     template: DiskTemplate,
     check: &Arc<HealthCheck>,
 ) -> HealthReport {
@@ -66,7 +71,10 @@ async fn check_backend(
         // This only reports the pools and disks that need the missing backend.
         return examine_backend(env, template, check).await;
     };
-    let answer = storage.actor().check_health(Arc::clone(check));
+    let own_env = Arc::clone(env);
+    let own_check = Arc::clone(check);
+    let examine = async move { examine_backend(&own_env, template, &own_check).await };
+    let answer = storage.actor().check_health(examine.boxed());
     if let Ok(Ok(findings)) = tokio::time::timeout(STORAGE_TIMEOUT, answer).await {
         return findings;
     }
@@ -82,7 +90,7 @@ fn examining_backend(disk: &Volume) -> DiskTemplate {
 }
 
 /// Checks the pools and disks of one backend. On hung storage this never ends.
-pub(crate) async fn examine_backend(
+async fn examine_backend(
     env: &NodeEnv,
     template: DiskTemplate,
     check: &HealthCheck,
@@ -100,14 +108,19 @@ pub(crate) async fn examine_backend(
     findings
 }
 
-pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
+pub(crate) async fn examine(
+    host: &GuestHost,
+    neighbors: &Neighbors,
+    check: &HealthCheck,
+) -> HealthReport {
+    let env = &host.env;
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let answers = tokio::join!(
         check_storage(env, check),
         find_missing_files(env, check),
-        neighbors::find_unreachable(env, check),
-        crate::network::firewall::find_problem(env),
-        crate::network::private::find_problems(env, check)
+        neighbors.find_unreachable(env, check),
+        crate::network::firewall::find_problem(&host.network),
+        crate::network::private::find_problems(&host.network, check)
     );
     let (findings, missing_files, unreachable_neighbors, firewall_problem, network_problems) =
         answers;
@@ -122,17 +135,19 @@ pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthRe
     findings.problems.extend(firewall_problem);
     findings.problems.extend(network_problems);
     if check.watchdog {
-        findings.problems.extend(env.fencing.find_problem());
+        findings.problems.extend(host.fencing.find_problem());
     }
     check_hypervisors(env, check, &mut findings.problems).await;
     findings.guests_lacking_certificates = find_guests_lacking_certificates(env, check).await;
     let machine = Arc::clone(&env.machine);
     let state_dir = env.state_dir.clone();
     let task_check = check.clone();
-    match env
-        .run_quick("examine the machine", move || machine.find_problems(&task_check, &state_dir))
-        .await
-    {
+    let examine = move || {
+        let mut problems = machine.find_problems(&task_check, &state_dir);
+        problems.extend(find_lost_images(&*machine, &task_check, &state_dir));
+        problems
+    };
+    match env.run_quick("examine the machine", examine).await {
         Ok(problems) => findings.problems.extend(problems),
         Err(error) => findings.problems.push(failed_check(Code::NodeSetup, &ErrorChain(&error))),
     }
@@ -147,6 +162,19 @@ pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthRe
         }
     }
     HealthReport { time: env.now(), ..findings }
+}
+
+/// Only looks for the files: reading them would take too long.
+fn find_lost_images(machine: &dyn Machine, check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (image, name) in &check.images {
+        if !machine.has_file(&ImageFiles::new(state_dir, *image).copy_path()) {
+            let text = format!("its copy of image {name} is missing");
+            let fix = format!("run `gnt-image copy {name}`");
+            problems.push(Problem::new(Code::NodeSetup, text, fix).error_if(false));
+        }
+    }
+    problems
 }
 
 /// The files may be on a file server that hangs.
@@ -298,5 +326,30 @@ fn find_defect(disk: &Volume, size: Option<MiB>) -> Option<DiskDefect> {
     match size {
         None => Some(DiskDefect::Missing),
         Some(size) => (size != disk.size).then_some(DiskDefect::Size(size)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::ids::ImageUuid;
+
+    use super::*;
+    use crate::machine::ThisMachine;
+
+    #[test]
+    fn a_deleted_copy_of_an_image_is_reported() {
+        let state_dir = tempfile::tempdir().expect("a directory");
+        let image = ImageUuid(Default::default());
+        let images = vec![(image, "netinst".parse().expect("valid"))];
+        let check = HealthCheck { images, ..HealthCheck::default() };
+        let is_reported = || {
+            let problems = find_lost_images(&ThisMachine, &check, state_dir.path());
+            problems.iter().any(|problem| problem.fix == "run `gnt-image copy netinst`")
+        };
+        let files = ImageFiles::new(state_dir.path(), image);
+        files.create("raw").expect("created");
+        assert!(!is_reported());
+        std::fs::remove_file(files.copy_path()).expect("removed");
+        assert!(is_reported());
     }
 }

@@ -7,9 +7,10 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::verify::HealthCheck;
 use gantry_runtime::BulkKind;
 use gantry_wire::Access;
+use parking_lot::Mutex;
 
-use crate::bulk::connect;
 use crate::env::NodeEnv;
+use crate::streams::connect;
 
 /// How long each of two attempts to connect to another node may take. A lower value would report a
 /// node that is merely busy as unreachable; a higher one delays `verify --live`.
@@ -28,21 +29,33 @@ impl BulkKind for Probe {
     type Header = ();
 }
 
-pub(super) async fn find_unreachable(env: &NodeEnv, check: &HealthCheck) -> Vec<NodeUuid> {
-    let failed_before = env.unreachable_neighbors.lock().clone();
-    let probe = async |(node, address): &(NodeUuid, String)| {
-        let is_reached = if failed_before.contains(node) {
-            can_connect(env, *node, address, RECHECK_TIMEOUT).await
-        } else {
-            can_connect(env, *node, address, CONNECT_TIMEOUT).await
-                || can_connect(env, *node, address, CONNECT_TIMEOUT).await
+#[derive(Default)]
+pub(crate) struct Neighbors {
+    /// The nodes that the last check could not connect to.
+    unreachable: Mutex<Vec<NodeUuid>>,
+}
+
+impl Neighbors {
+    pub(super) async fn find_unreachable(
+        &self,
+        env: &NodeEnv,
+        check: &HealthCheck,
+    ) -> Vec<NodeUuid> {
+        let failed_before = self.unreachable.lock().clone();
+        let probe = async |(node, address): &(NodeUuid, String)| {
+            let is_reached = if failed_before.contains(node) {
+                can_connect(env, *node, address, RECHECK_TIMEOUT).await
+            } else {
+                can_connect(env, *node, address, CONNECT_TIMEOUT).await
+                    || can_connect(env, *node, address, CONNECT_TIMEOUT).await
+            };
+            (!is_reached).then_some(*node)
         };
-        (!is_reached).then_some(*node)
-    };
-    let results = futures_util::future::join_all(check.neighbors.iter().map(probe)).await;
-    let unreachable: Vec<NodeUuid> = results.into_iter().flatten().collect();
-    env.unreachable_neighbors.lock().clone_from(&unreachable);
-    unreachable
+        let results = futures_util::future::join_all(check.neighbors.iter().map(probe)).await;
+        let unreachable: Vec<NodeUuid> = results.into_iter().flatten().collect();
+        self.unreachable.lock().clone_from(&unreachable);
+        unreachable
+    }
 }
 
 async fn can_connect(env: &NodeEnv, node: NodeUuid, address: &str, timeout: Duration) -> bool {

@@ -1,5 +1,6 @@
 //! The hypervisor actor, at `/node/<uuid>/hv/<kind>`.
 
+pub(crate) mod copies;
 mod guard;
 mod guest_table;
 mod handle;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use gantry_hv::Hypervisor;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::InstanceUuid;
 use gantry_model::params::HypervisorKind;
 use gantry_runtime::{Actor, Context, Protocol};
 use tokio::sync::watch;
@@ -27,12 +29,26 @@ use self::outgoing::OutgoingMigrations;
 pub(crate) use self::outgoing::{MigrationFuture, SendOutcome};
 use self::polls::GuestPolls;
 pub(crate) use self::registry::{AllGuests, HypervisorActors};
-use crate::agent::node::NodeActor;
-use crate::agent::refs::ActorRefs;
+use crate::reports::wait::ReportWaiter;
 
 /// Interval at which the hypervisor is asked for its version. A shorter one runs its programs more
 /// often; a longer one reports the old version for longer after an upgrade.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Is told what to read again from the views. A notification may be lost, because the next listing
+/// repeats it for all guests.
+pub(crate) trait GuestListener: Send + Sync {
+    /// `signal` is the one that killed the guest, if known. The `waiters` are dropped once the
+    /// master has the change.
+    fn guest_changed(
+        &self,
+        instance: InstanceUuid,
+        signal: Option<i32>,
+        waiters: Vec<ReportWaiter>,
+    );
+
+    fn all_guests_changed(&self);
+}
 
 /// What the actor publishes. Others read it without a message, even while the actor is restarted.
 #[derive(Debug, Default)]
@@ -66,7 +82,7 @@ impl HypervisorView {
 pub(crate) struct HypervisorActor {
     kind: HypervisorKind,
     hypervisor: Arc<dyn Hypervisor>,
-    refs: Arc<ActorRefs>,
+    listener: Arc<dyn GuestListener>,
     view: watch::Sender<HypervisorView>,
     polls: GuestPolls,
     outgoing: OutgoingMigrations,
@@ -75,13 +91,13 @@ pub(crate) struct HypervisorActor {
 impl HypervisorActor {
     fn new(
         hypervisor: Arc<dyn Hypervisor>,
-        refs: Arc<ActorRefs>,
+        listener: Arc<dyn GuestListener>,
         view: watch::Sender<HypervisorView>,
     ) -> Self {
         Self {
             kind: hypervisor.kind(),
             hypervisor,
-            refs,
+            listener,
             view,
             polls: GuestPolls::default(),
             outgoing: OutgoingMigrations::default(),
@@ -114,19 +130,7 @@ impl HypervisorActor {
             view.guests.mark_all_unreadable(&fault.one_line());
             view.list_fault = Some(fault);
         });
-        self.notify_node(NodeActor::report_all_guests);
-    }
-
-    /// A notification may be lost, because the node reads all guests after the next listing.
-    fn notify_node<F>(&self, callback: F)
-    where
-        F: FnOnce(&mut NodeActor, &mut Context<NodeActor>) + Send + 'static,
-    {
-        if let Some(node) = self.refs.node.get()
-            && let Err(error) = node.act(callback)
-        {
-            tracing::debug!(kind = %self.kind, %error, "could not notify the node of a change");
-        }
+        self.listener.all_guests_changed();
     }
 }
 

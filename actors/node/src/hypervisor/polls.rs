@@ -18,7 +18,6 @@ use tokio::sync::broadcast;
 
 use super::HypervisorActor;
 use super::guard::{ANSWER_TIMEOUT, GUEST_TIMEOUT, run_guarded, silence_fault};
-use crate::agent::node::NodeActor;
 use crate::faults::guest_fault;
 use crate::reports::wait::ReportWaiter;
 
@@ -93,7 +92,7 @@ impl HypervisorActor {
         let instance = event.instance;
         if let GuestChange::Shutdown { guest: true, requested: false } = event.change {
             self.view.send_modify(|view| view.guests.record_user_shutdown(instance, event.epoch));
-            self.notify_node(move |node, ctx| node.report_guest(instance, None, ctx));
+            self.listener.guest_changed(instance, None, Vec::new());
         }
         if let GuestChange::Exited { signal: Some(signal), .. } = event.change {
             self.polls.signals.insert(instance, signal);
@@ -154,10 +153,7 @@ impl HypervisorActor {
                 self.view.send_modify(|view| view.guests.mark_unreadable(guest));
             }
         }
-        self.notify_node(move |node, ctx| {
-            node.report_guest(instance, signal, ctx);
-            node.hold_until_reported(waiters);
-        });
+        self.listener.guest_changed(instance, signal, waiters);
     }
 
     /// Keeps the listing that is in flight from overwriting the entry of this guest.
@@ -231,7 +227,7 @@ impl HypervisorActor {
             view.guests.apply_listing(reports, unreadable, newer);
             view.list_fault = None;
         });
-        self.notify_node(NodeActor::report_all_guests);
+        self.listener.all_guests_changed();
     }
 
     fn report_failed_listing(&self, fault: Fault) {

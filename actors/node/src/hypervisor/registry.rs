@@ -11,10 +11,10 @@ use gantry_model::rpc::report::{GuestReport, UnreadableGuest};
 use gantry_runtime::{Escalation, SpawnError, SpawnOptions, Supervision, System};
 use tokio::sync::watch;
 
-use super::{HypervisorActor, HypervisorHandle, HypervisorView};
-use crate::agent::refs::ActorRefs;
+use super::{GuestListener, HypervisorActor, HypervisorHandle, HypervisorView};
 
 /// The hypervisor actors of a node, ordered by kind. The set never changes.
+#[derive(Clone)]
 pub(crate) struct HypervisorActors(Vec<HypervisorHandle>);
 
 /// All guests of all hypervisors, as last seen.
@@ -29,7 +29,7 @@ impl HypervisorActors {
     pub(crate) fn spawn(
         system: &System,
         hypervisors: &HypervisorRegistry,
-        refs: &Arc<ActorRefs>,
+        listener: &Arc<dyn GuestListener>,
     ) -> Result<Self, SpawnError> {
         let node: NodeUuid = system.node().into();
         // Nothing would spawn the actor again, and its failures must not take the node down. So it
@@ -45,10 +45,10 @@ impl HypervisorActors {
         for hypervisor in hypervisors.iter() {
             let (publisher, view) = watch::channel(HypervisorView::default());
             let actor_hypervisor = Arc::clone(hypervisor);
-            let actor_refs = Arc::clone(refs);
+            let listener = Arc::clone(listener);
             let make = move || {
                 let hypervisor = Arc::clone(&actor_hypervisor);
-                HypervisorActor::new(hypervisor, Arc::clone(&actor_refs), publisher.clone())
+                HypervisorActor::new(hypervisor, Arc::clone(&listener), publisher.clone())
             };
             let path = hypervisor_path(node, hypervisor.kind());
             let actor = system.spawn(path, options.clone(), make)?;

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use gantry_host::{BulkWriter, Command, CommandError, ImagePaths};
 use gantry_http::reqwest::Client;
-use gantry_http::{Download, DownloadLimits, DownloadProgress, DownloadSink, RequestError, Trust};
+use gantry_http::{
+    AttemptError, Download, DownloadError, DownloadLimits, DownloadProgress, DownloadSink,
+    RequestError, Trust,
+};
 use gantry_model::config::images::{ImageSource, file_name, is_download, upload_of};
-use gantry_model::ids::ImageUuid;
-use gantry_model::rpc::progress::{Activity, Progress};
-use gantry_storage::{Content, find_checksum, verify_checksum};
+use gantry_storage::{Content, StorageError, find_checksum, verify_checksum};
 use gantry_wire::ErrorChain;
 use tokio::sync::watch;
 
-use super::downloads::{DownloadStatus, ImageDownloadError};
 use super::files::{ImageFiles, open_allowed};
-use crate::disk::transfer::{Failure, run_disk_io};
+use crate::disk::io::{Failure, run_disk_io};
 use crate::env::NodeEnv;
 
 /// Checking a large image's signature takes minutes. Must be below the call's stall timeout.
@@ -34,6 +34,43 @@ const WRITE_BUFFER_BYTES: usize = 1 << 20;
 const IMAGE: &str = "download";
 const CHECKSUMS: &str = "checksums";
 const SIGNATURE: &str = "signature";
+
+/// Why an image was not downloaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ImageDownloadError {
+    #[error("a simulated node cannot download")]
+    Simulated,
+    #[error("the actor of the download has stopped; the log of the daemon says why")]
+    Stopped,
+    #[error("cannot set up the HTTP client")]
+    Client(#[from] RequestError),
+    #[error("cannot store it")]
+    Storage(#[from] StorageError),
+    #[error("cannot store it")]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Transfer(DownloadError),
+    #[error("TLS failed (to trust another CA, set SSL_CERT_FILE in the daemon's environment)")]
+    Tls(#[source] DownloadError),
+    #[error("it has not finished within {days} days")]
+    TimedOut { days: u64 },
+}
+
+impl From<DownloadError> for ImageDownloadError {
+    fn from(error: DownloadError) -> Self {
+        let is_tls = matches!(&error.cause, AttemptError::Request(request) if request.is_tls());
+        if is_tls { Self::Tls(error) } else { Self::Transfer(error) }
+    }
+}
+
+/// What the actor of a download publishes.
+#[derive(Clone, Default)]
+pub(crate) struct DownloadStatus {
+    /// Covers only the image, not its checksum list or signature.
+    pub(crate) progress: DownloadProgress,
+    /// `None` while the download is running.
+    pub(crate) result: Option<Result<(), Arc<ImageDownloadError>>>,
+}
 
 /// Writes a download to a file, on the blocking pool.
 struct FileSink {
@@ -112,41 +149,6 @@ pub(crate) async fn download_files(
         sink.finish().await?;
     }
     Ok(())
-}
-
-/// Waits for a download, starting it if necessary. Returns its progress if it is still running
-/// after `timeout`.
-pub(crate) async fn wait(
-    env: &NodeEnv,
-    image: ImageUuid,
-    source: &ImageSource,
-    timeout: Duration,
-) -> Result<Option<Progress>, Failure> {
-    let locations = [Some(&source.image), source.checksums.as_ref(), source.signature.as_ref()];
-    if !locations.into_iter().flatten().any(|location| is_download(location)) {
-        return Ok(None);
-    }
-    if !env.can_download {
-        return Err(ImageDownloadError::Simulated.into());
-    }
-    let mut handle = env.downloads.get_or_start(image, source.clone()).await?;
-    let ended = handle.wait_for(|status| status.result.is_some());
-    let is_running = tokio::time::timeout(timeout, ended).await.is_err();
-    let status = handle.borrow().clone();
-    if is_running {
-        let DownloadProgress { done, total } = status.progress;
-        return Ok(Some(Progress {
-            activity: Activity::Download,
-            done,
-            total,
-            remaining: None,
-            seconds_left: None,
-        }));
-    }
-    env.downloads.end(image);
-    // There is no result if the actor has failed too often, or has stopped with the node.
-    status.result.ok_or(ImageDownloadError::Stopped)??;
-    Ok(None)
 }
 
 fn read_text(path: &Path) -> io::Result<String> {

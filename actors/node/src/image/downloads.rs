@@ -5,21 +5,23 @@
 //! after a restart of the daemon, because a power loss may have damaged the end of the file.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use gantry_host::stall::{ProgressFlag, WorkLock};
-use gantry_http::{AttemptError, DownloadError, DownloadProgress, RequestError};
-use gantry_model::config::images::ImageSource;
+use gantry_http::DownloadProgress;
+use gantry_model::config::images::{ImageSource, is_download};
 use gantry_model::ids::ImageUuid;
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_runtime::{Actor, Context, Protocol, SpawnError};
-use gantry_storage::{Content, StorageError};
+use gantry_storage::Content;
 use tokio::sync::watch;
 
-use super::download::download_files;
+use super::Images;
+use super::download::{DownloadStatus, ImageDownloadError, download_files};
 use super::files::ImageFiles;
+use crate::disk::io::Failure;
 use crate::env::NodeEnv;
 use crate::services::handle::{ActorError, ActorHandle, unused_child_path};
 use crate::services::task::{Task, spawn_task};
@@ -27,43 +29,6 @@ use crate::services::work_locks::WorkLocks;
 
 /// Longer than any download takes. A download that stalls fails much earlier.
 const DOWNLOAD_DAYS_MAX: u64 = 7;
-
-/// Why an image was not downloaded.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ImageDownloadError {
-    #[error("a simulated node cannot download")]
-    Simulated,
-    #[error("the actor of the download has stopped; the log of the daemon says why")]
-    Stopped,
-    #[error("cannot set up the HTTP client")]
-    Client(#[from] RequestError),
-    #[error("cannot store it")]
-    Storage(#[from] StorageError),
-    #[error("cannot store it")]
-    Io(#[from] io::Error),
-    #[error(transparent)]
-    Transfer(DownloadError),
-    #[error("TLS failed (to trust another CA, set SSL_CERT_FILE in the daemon's environment)")]
-    Tls(#[source] DownloadError),
-    #[error("it has not finished within {days} days")]
-    TimedOut { days: u64 },
-}
-
-impl From<DownloadError> for ImageDownloadError {
-    fn from(error: DownloadError) -> Self {
-        let is_tls = matches!(&error.cause, AttemptError::Request(request) if request.is_tls());
-        if is_tls { Self::Tls(error) } else { Self::Transfer(error) }
-    }
-}
-
-/// What the actor of a download publishes.
-#[derive(Clone, Default)]
-pub(crate) struct DownloadStatus {
-    /// Covers only the image, not its checksum list or signature.
-    pub(crate) progress: DownloadProgress,
-    /// `None` while the download is running.
-    pub(crate) result: Option<Result<(), Arc<ImageDownloadError>>>,
-}
 
 /// Watches a download. The download is canceled when its last handle is dropped.
 type DownloadHandle = watch::Receiver<DownloadStatus>;
@@ -163,4 +128,39 @@ impl Task for DownloadTask {
     fn run(self: Arc<Self>) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move { self.download().await })
     }
+}
+
+/// Waits for a download, starting it if necessary. Returns its progress if it is still running
+/// after `timeout`.
+pub(crate) async fn wait(
+    images: &Images,
+    image: ImageUuid,
+    source: &ImageSource,
+    timeout: Duration,
+) -> Result<Option<Progress>, Failure> {
+    let locations = [Some(&source.image), source.checksums.as_ref(), source.signature.as_ref()];
+    if !locations.into_iter().flatten().any(|location| is_download(location)) {
+        return Ok(None);
+    }
+    if !images.can_download {
+        return Err(ImageDownloadError::Simulated.into());
+    }
+    let mut handle = images.downloads.get_or_start(image, source.clone()).await?;
+    let ended = handle.wait_for(|status| status.result.is_some());
+    let is_running = tokio::time::timeout(timeout, ended).await.is_err();
+    let status = handle.borrow().clone();
+    if is_running {
+        let DownloadProgress { done, total } = status.progress;
+        return Ok(Some(Progress {
+            activity: Activity::Download,
+            done,
+            total,
+            remaining: None,
+            seconds_left: None,
+        }));
+    }
+    images.downloads.end(image);
+    // There is no result if the actor has failed too often, or has stopped with the node.
+    status.result.ok_or(ImageDownloadError::Stopped)??;
+    Ok(None)
 }

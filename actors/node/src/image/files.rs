@@ -18,6 +18,9 @@ use gantry_model::units::MiB;
 use gantry_storage::sha256_of;
 use gantry_wire::ErrorChain;
 
+/// The extension of an uploaded file.
+pub(super) const UPLOAD: &str = "upload";
+
 /// The files of one image.
 #[derive(Clone)]
 pub(crate) struct ImageFiles {
@@ -56,7 +59,7 @@ impl ImageFiles {
             return Ok(());
         }
         let uploaded = Self { dir: self.dir.clone(), image: ImageUuid(upload) };
-        durable::rename(&uploaded.path(super::uploads::UPLOAD), &self.path(part))
+        durable::rename(&uploaded.path(UPLOAD), &self.path(part))
     }
 
     /// Fails if the directory's file system is nearly full.

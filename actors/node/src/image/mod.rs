@@ -6,8 +6,10 @@ pub(crate) mod download;
 pub(crate) mod downloads;
 pub(crate) mod files;
 pub(crate) mod uploads;
+mod write;
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -17,36 +19,40 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::ImagePaths;
 use gantry_host::fs::durable;
-use gantry_link::BulkStream;
+use gantry_link::{BulkError, BulkStream};
 use gantry_model::config::Volume;
 use gantry_model::config::images::{ImageContent, ImageSource, strip_query};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, InstanceUuid, NodeUuid};
 use gantry_model::rpc::calls::{
-    CallOutcome, CallWithAnswer, ImageAction, ImageAnswer, NodeImage, Recovery,
+    CallOutcome, CallWithAnswer, ImageAction, ImageAnswer, NodeImage, Recovery, node_path,
 };
 use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
-use gantry_runtime::BulkKind;
+use gantry_runtime::{BulkKind, SpawnError, System};
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
 use gantry_wire::{Access, ErrorChain};
 
+use self::downloads::DownloadsActor;
 use self::files::ImageFiles;
-use super::disk::transfer::{Failure, attach_as_device, run_disk_io};
 use super::disk::{
     await_closed, ensure_not_in_use, recover_by_repeating, storage_of, track_disk_writes,
     write_raw_image,
 };
-use super::instance::detach_all;
-use crate::bulk::connect;
 use crate::call_output::Reporter;
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
-use crate::env::NodeEnv;
-use crate::export::dump::{
-    Canceled, DUMP_TIMEOUT, Sink, Source, TransferControl, copy_dump, is_interruption, read_status,
-    send_status, transfer_fault,
+use crate::disk::attach::detach_all;
+use crate::disk::dump_stream::{
+    DUMP_TIMEOUT, Sink, Source, TransferControl, copy_dump, read_status, send_status,
 };
+use crate::disk::io::{
+    Canceled, Failure, attach_as_device, is_interruption, run_disk_io, transfer_fault,
+};
+use crate::env::NodeEnv;
+use crate::services::handle::ActorHandle;
+use crate::streams::{accept, connect};
+use crate::transfers::{StreamWork, Subject};
 
 /// How often a node is asked for an image again after an interruption, and how long apart. This
 /// covers a restart of its daemon. More would delay the error if the node is dead.
@@ -66,6 +72,25 @@ const UNPACKED_FILE: &str = "inner";
 /// checks.
 const SPACE_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
 
+/// The handles of the calls that may download an image.
+pub(crate) struct Images {
+    env: Arc<NodeEnv>,
+    /// False for a simulated node, which has no real network.
+    can_download: bool,
+    downloads: ActorHandle<DownloadsActor>,
+}
+
+impl Images {
+    pub(crate) fn new(env: Arc<NodeEnv>, can_download: bool) -> Self {
+        Self { env, can_download, downloads: ActorHandle::default() }
+    }
+
+    pub(crate) fn start(&self, system: &System) -> Result<(), SpawnError> {
+        let make = DownloadsActor::factory(Arc::clone(&self.env));
+        self.downloads.spawn(system, &node_path(self.env.node), "downloads", make)
+    }
+}
+
 /// The bulk stream that sends an image to another node, in dump format.
 pub(crate) struct ImageCopy;
 
@@ -76,7 +101,7 @@ impl BulkKind for ImageCopy {
 }
 
 /// Sends this node's copy of an image.
-pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkStream) {
+async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkStream) {
     let path = ImageFiles::new(&env.state_dir, image).copy_path();
     let stream = &mut stream;
     let served = async {
@@ -147,19 +172,20 @@ async fn verify_and_convert(
 /// Calls `work` with a temporary raw copy of an image that the cluster does not store. `location`
 /// is a path or a URL.
 pub(crate) async fn with_raw_image<T>(
-    env: &NodeEnv,
+    images: &Images,
     image: ImageUuid,
     location: &str,
     instance: InstanceUuid,
     work: impl AsyncFnOnce(std::path::PathBuf) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    let env = &images.env;
     let files = ImageFiles::new(&env.state_dir, image);
     let run = async {
         let prefetched = files.path(PREFETCHED_FILE);
         if run_disk_io(env, move || prefetched.try_exists()).await? {
             return work(files.path(PREFETCHED_FILE)).await;
         }
-        make_raw(env, image, location, instance).await?;
+        make_raw(images, image, location, instance).await?;
         work(files.path(NEW_FILE)).await
     };
     let result = run.await;
@@ -169,18 +195,20 @@ pub(crate) async fn with_raw_image<T>(
 
 /// Downloads an image and converts it to the raw file [`NEW_FILE`].
 async fn make_raw(
-    env: &NodeEnv,
+    images: &Images,
     image: ImageUuid,
     location: &str,
     instance: InstanceUuid,
 ) -> Result<(), Failure> {
+    let env = &images.env;
     let (checksum, checksums, signature, keyring) = Default::default();
     let source =
         ImageSource { image: location.to_owned(), checksum, checksums, signature, keyring };
     let mut deadline = call_deadline(DUMP_TIMEOUT);
     let make = async {
         let mut reporter = Reporter::new(&env.call_output, instance);
-        while let Some(progress) = download::wait(env, image, &source, SPACE_CHECK_INTERVAL).await?
+        while let Some(progress) =
+            downloads::wait(images, image, &source, SPACE_CHECK_INTERVAL).await?
         {
             reporter.report(progress);
             if deadline.state() == gantry_hv::DeadlineState::Canceled {
@@ -196,18 +224,19 @@ async fn make_raw(
         result = make => result,
         Err(error) = watch_space(env, image) => Err(error),
     };
-    env.downloads.end(image);
+    images.downloads.end(image);
     result
 }
 
 /// Writes the file [`PREFETCHED_FILE`]. After a failure, removes all files of the image.
 async fn prefetch(
-    env: &NodeEnv,
+    images: &Images,
     image: ImageUuid,
     url: &str,
     instance: InstanceUuid,
     size_max: MiB,
 ) -> Result<(), Failure> {
+    let env = &images.env;
     let files = ImageFiles::new(&env.state_dir, image);
     let [new, prefetched] = [NEW_FILE, PREFETCHED_FILE].map(|part| files.path(part));
     let keep = move || {
@@ -218,7 +247,7 @@ async fn prefetch(
         durable::rename(&new, &prefetched)
     };
     let fetched = async {
-        make_raw(env, image, url, instance).await?;
+        make_raw(images, image, url, instance).await?;
         run_disk_io(env, keep).await
     };
     let fetched = fetched.await;
@@ -326,12 +355,13 @@ async fn watch_space(env: &NodeEnv, image: ImageUuid) -> Result<(), Failure> {
     }
 }
 
-async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure> {
+async fn perform(images: &Images, call: &NodeImage) -> Result<CallOutcome, Failure> {
+    let env = &images.env;
     let image = call.image;
     let files = ImageFiles::new(&env.state_dir, call.image);
     match &call.action {
         ImageAction::Download { source, report_after } => {
-            Ok(match download::wait(env, image, source, (*report_after).into()).await? {
+            Ok(match downloads::wait(images, image, source, (*report_after).into()).await? {
                 Some(progress) => {
                     NodeImage::outcome(ImageAnswer::Downloading).with_progress(progress)
                 }
@@ -339,7 +369,7 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
             })
         }
         ImageAction::Prefetch { url, instance, size_max } => {
-            prefetch(env, image, url, *instance, *size_max).await?;
+            prefetch(images, image, url, *instance, *size_max).await?;
             Ok(CallOutcome::default())
         }
         ImageAction::Store { source } => {
@@ -362,14 +392,17 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
             Ok(CallOutcome::default())
         }
         ImageAction::Remove => {
-            env.downloads.end(image);
+            images.downloads.end(image);
             run_disk_io(env, move || files.remove_all().map(|()| CallOutcome::default())).await
         }
     }
 }
 
 impl CallHandler for NodeImage {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = Images;
+
+    fn execute<'a>(&'a self, images: &'a Images) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        let env = &images.env;
         async move {
             let (attempted, disk) = match &self.action {
                 ImageAction::Download { .. } | ImageAction::Prefetch { .. } => {
@@ -392,7 +425,7 @@ impl CallHandler for NodeImage {
             }
             let result = tokio::select! {
                 biased;
-                result = perform(env, self) => result,
+                result = perform(images, self) => result,
                 Err(error) = watch_space(env, self.image), if takes_space => Err(error),
             };
             // A partial copy must not keep the file system full.
@@ -407,7 +440,21 @@ impl CallHandler for NodeImage {
         .boxed()
     }
 
-    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, _images: &'a Images) -> BoxFuture<'a, Recovery> {
         recover_by_repeating()
     }
+}
+
+/// Serves the copies of images to all nodes of the cluster.
+pub(crate) fn accept_streams(system: &System, env: &Arc<NodeEnv>) -> Result<(), BulkError> {
+    accept::<ImageCopy, (), Infallible>(
+        system,
+        env,
+        |_, _, _| Ok(()),
+        |env, peer, image, stream| {
+            let future = serve(Arc::clone(env), image, stream).boxed();
+            let work = StreamWork { subject: Subject::Image(image), writes_here: false, future };
+            env.transfers.serve(peer.node.into(), move |_| Ok(work));
+        },
+    )
 }

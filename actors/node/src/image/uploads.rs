@@ -11,10 +11,7 @@ use gantry_host::fs::durable;
 use gantry_model::ids::ImageUuid;
 use gantry_model::messages::{UploadImage, UploadStep};
 
-use super::files::ImageFiles;
-
-/// The extension of an uploaded file.
-pub(super) const UPLOAD: &str = "upload";
+use super::files::{ImageFiles, UPLOAD};
 
 /// When an upload counts as abandoned. With a lower value, a job that waits in the queue could
 /// lose its file.

@@ -16,10 +16,9 @@ use tokio::time::Instant;
 
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
+use crate::disk::io::{Canceled, Failure, transfer_fault};
 use crate::disk::recover_by_repeating;
-use crate::disk::transfer::Failure;
 use crate::env::NodeEnv;
-use crate::export::dump::{Canceled, transfer_fault};
 
 const ERROR_CONTEXT: &str = "boot the restored guest";
 
@@ -90,7 +89,7 @@ async fn await_deadline(call: &InstanceAwaitBoot) -> Failure {
 }
 
 async fn await_boot(env: &NodeEnv, call: &InstanceAwaitBoot) -> Result<CallOutcome, Fault> {
-    let hypervisor = super::hypervisor(env, call.hypervisor, ERROR_CONTEXT)?;
+    let hypervisor = env.hypervisor(call.hypervisor, ERROR_CONTEXT)?;
     let result = tokio::select! {
         biased;
         result = await_sign(&*hypervisor, call) => result,
@@ -101,6 +100,8 @@ async fn await_boot(env: &NodeEnv, call: &InstanceAwaitBoot) -> Result<CallOutco
 }
 
 impl CallHandler for InstanceAwaitBoot {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         await_boot(env, self).boxed()
     }

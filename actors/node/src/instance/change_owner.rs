@@ -10,14 +10,18 @@ use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, HandoverAnswer, InstanceChangeOwner, Recovery,
 };
 
-use super::{attach, hypervisor, refuse_second_guest};
+use super::{GuestHost, refuse_second_guest};
 use crate::calls::CallHandler;
 use crate::disk;
-use crate::env::NodeEnv;
+use crate::disk::attach::attach;
 use crate::faults::{disk_fault, guest_fault};
+use crate::network::metadata;
 
 impl CallHandler for InstanceChangeOwner {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = GuestHost;
+
+    fn execute<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        let env = &host.env;
         async move {
             let Self { spec, owner } = self;
             let attempted = match owner {
@@ -25,7 +29,7 @@ impl CallHandler for InstanceChangeOwner {
                 None => format!("finish the handover of instance {}", spec.name),
             };
             refuse_second_guest(env, spec, &attempted).await?;
-            let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
+            let hypervisor = env.hypervisor(spec.hvparams.kind(), &attempted)?;
             let report = hypervisor.query(spec.instance).await;
             let report = report.map_err(|error| guest_fault(&error, &attempted))?;
             // A guest that has only been sent away is in the middle of an earlier handover.
@@ -37,8 +41,8 @@ impl CallHandler for InstanceChangeOwner {
                 return Err(Fault::new(FaultCode::WrongState, text).context(attempted));
             };
             let outcome = match owner {
-                Some(owner) => hand_over(env, handover, spec, *owner, &attempted).await,
-                None => finish_handover(env, handover, spec, &attempted).await,
+                Some(owner) => hand_over(host, handover, spec, *owner, &attempted).await,
+                None => finish_handover(host, handover, spec, &attempted).await,
             };
             env.resources_changed.notify_one();
             outcome
@@ -47,13 +51,13 @@ impl CallHandler for InstanceChangeOwner {
     }
 
     /// The hypervisor completes or undoes an interrupted handover before it begins the next.
-    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, _host: &'a GuestHost) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }
 }
 
 async fn hand_over(
-    env: &NodeEnv,
+    host: &GuestHost,
     handover: &dyn Handover,
     spec: &GuestSpec,
     owner: GuestOwner,
@@ -62,7 +66,7 @@ async fn hand_over(
     // The guest is using these disks, so no failure may detach one.
     let mut devices = Vec::new();
     for disk in &spec.disks {
-        let device = attach(env, disk, Some(&spec.name)).await;
+        let device = attach(&host.env, disk, Some(&spec.name)).await;
         devices.push(device.map_err(|error| disk_fault(&error, attempted))?);
     }
 
@@ -78,13 +82,13 @@ async fn hand_over(
         }
     };
     if owner == GuestOwner::Gantry {
-        outcome.warnings = register_guest(env, spec).await;
+        outcome.warnings = register_guest(host, spec).await;
     }
     Ok(outcome)
 }
 
 async fn finish_handover(
-    env: &NodeEnv,
+    host: &GuestHost,
     handover: &dyn Handover,
     spec: &GuestSpec,
     attempted: &str,
@@ -93,14 +97,14 @@ async fn finish_handover(
     let owner = owner.map_err(|error| guest_fault(&error, attempted))?;
     let mut outcome = InstanceChangeOwner::outcome(HandoverAnswer::Found(owner));
     if owner == Some(GuestOwner::Gantry) {
-        outcome.warnings = register_guest(env, spec).await;
+        outcome.warnings = register_guest(host, spec).await;
     }
     Ok(outcome)
 }
 
 /// Does for a guest that has arrived what a start does for its own. Returns the warnings.
-async fn register_guest(env: &NodeEnv, spec: &GuestSpec) -> Vec<String> {
-    let mut warnings = crate::network::metadata::offer(env, spec).await;
-    warnings.extend(disk::record_clients(env, &spec.disks).await);
+async fn register_guest(host: &GuestHost, spec: &GuestSpec) -> Vec<String> {
+    let mut warnings = metadata::offer(&host.network, spec).await;
+    warnings.extend(disk::record_clients(&host.env, &spec.disks).await);
     warnings
 }

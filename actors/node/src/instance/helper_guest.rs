@@ -21,12 +21,13 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
-use super::{attach_all, detach_all, hypervisor, refuse_second_guest};
+use super::{GuestHost, attach_all, refuse_second_guest};
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
-use crate::disk::transfer::{Failure, run_disk_io};
+use crate::disk::attach::detach_all;
+use crate::disk::dump_stream::DUMP_TIMEOUT;
+use crate::disk::io::{Canceled, Failure, run_disk_io, transfer_fault};
 use crate::env::NodeEnv;
-use crate::export::dump::{Canceled, DUMP_TIMEOUT, transfer_fault};
 use crate::image::files::ImageFiles;
 use crate::network::metadata::{self, GuestMetadata};
 use crate::{image, os_script};
@@ -148,19 +149,20 @@ async fn await_shutdown(
 }
 
 async fn boot(
-    env: &NodeEnv,
+    host: &GuestHost,
     hypervisor: &dyn Hypervisor,
     call: &InstanceRunHelper,
     image: PathBuf,
 ) -> Result<(), Failure> {
+    let env = &host.env;
     let spec = with_boot_disk(&call.spec, &image);
     let mut guest_data = None;
     if let Some((script, _)) = &call.script {
         let package = pack(env, &spec, script).await?;
         guest_data = Some(Arc::new(GuestMetadata::for_helper(&spec, &script.secret, package)));
     }
-    super::protect_nics(env, &spec).await.map_err(|fault| fault.one_line())?;
-    let disks = attach_all(env, &call.spec).await.map_err(|fault| fault.one_line())?;
+    super::protect_nics(host, &spec).await.map_err(|fault| fault.one_line())?;
+    let disks = attach_all(host, &call.spec).await.map_err(|fault| fault.one_line())?;
     let disks: Vec<_> = [Device::Path(image)].into_iter().chain(disks).collect();
     let events = hypervisor.events();
     hypervisor.start(&spec, &disks).await?;
@@ -168,7 +170,7 @@ async fn boot(
         tracing::warn!(instance = %spec.instance, warning, "a helper guest cannot be fenced");
     }
     if let Some(guest_data) = &guest_data {
-        metadata::serve(env, &spec, Arc::clone(guest_data)).await?;
+        metadata::serve(&host.network, &spec, Arc::clone(guest_data)).await?;
     }
     await_shutdown(call, events, guest_data.as_deref()).await
 }
@@ -201,17 +203,19 @@ async fn clean_up(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failur
     Ok(detach_all(env, &spec.disks).await)
 }
 
-async fn run_helper(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fault> {
+async fn run_helper(host: &GuestHost, call: &InstanceRunHelper) -> Result<CallOutcome, Fault> {
+    let env = &host.env;
     let spec = &call.spec;
     let mut has_booted = false;
-    let hypervisor = &*hypervisor(env, spec.hvparams.kind(), ERROR_CONTEXT)?;
+    let hypervisor = &*env.hypervisor(spec.hvparams.kind(), ERROR_CONTEXT)?;
     refuse_second_guest(env, spec, ERROR_CONTEXT).await?;
     let run = async |image| {
         has_booted = true;
-        boot(env, hypervisor, call, image).await
+        boot(host, hypervisor, call, image).await
     };
     let image = ImageUuid(spec.instance.0);
-    let result = images::with_raw_image(env, image, call.image.as_str(), spec.instance, run).await;
+    let result =
+        image::with_raw_image(&host.images, image, call.image.as_str(), spec.instance, run).await;
     let cleanup = clean_up(env, spec).await;
     let notes = if has_booted { console_tail(hypervisor, call).await } else { Vec::new() };
     match result.and(cleanup) {
@@ -225,14 +229,16 @@ async fn run_helper(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutco
 }
 
 impl CallHandler for InstanceRunHelper {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
-        run_helper(env, self).boxed()
+    type Env = GuestHost;
+
+    fn execute<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        run_helper(host, self).boxed()
     }
 
     /// Kills the guest: the rollback must not start while it runs, and nothing else would stop it.
-    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Recovery> {
         async move {
-            Recovery::Unknown(match clean_up(env, &self.spec).await {
+            Recovery::Unknown(match clean_up(&host.env, &self.spec).await {
                 Ok(_) => "the helper guest was interrupted by a restart of the daemon".to_owned(),
                 Err(error) => {
                     transfer_fault(&error, "stop the interrupted helper guest").one_line()

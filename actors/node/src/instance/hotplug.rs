@@ -6,19 +6,23 @@ use gantry_hv::{DeviceId, NewDevice};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, Hotplug, InstanceHotplug, Recovery};
 
-use super::{attach, detach_all, hypervisor};
+use super::GuestHost;
 use crate::calls::CallHandler;
 use crate::disk;
-use crate::env::NodeEnv;
+use crate::disk::attach::{attach, detach_all};
 use crate::faults::{disk_fault, guest_fault};
+use crate::network::{firewall, private};
 
 impl CallHandler for InstanceHotplug {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = GuestHost;
+
+    fn execute<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        let env = &host.env;
         async move {
             let instance = self.instance;
             let attempted = "change the running guest";
             let to_fault = |error| guest_fault(&error, attempted);
-            let hypervisor = hypervisor(env, self.hypervisor, attempted)?;
+            let hypervisor = env.hypervisor(self.hypervisor, attempted)?;
             let Some(guest) = hypervisor.query(instance).await.map_err(to_fault)? else {
                 return Ok(CallOutcome::default());
             };
@@ -46,8 +50,8 @@ impl CallHandler for InstanceHotplug {
                 }
                 Hotplug::AddNic { nic, index, variables, stored } => {
                     let nics = std::slice::from_ref(nic);
-                    crate::network::private::require(env, self.hypervisor, nics).await?;
-                    crate::network::firewall::protect(env, self.hypervisor, instance, nics).await?;
+                    private::require(&host.network, self.hypervisor, nics).await?;
+                    firewall::protect(&host.network, self.hypervisor, instance, nics).await?;
                     let device = NewDevice::Nic {
                         nic: nic.clone(),
                         index: *index,
@@ -80,7 +84,7 @@ impl CallHandler for InstanceHotplug {
     }
 
     /// Repeating the call completes a partial change, and has no other effect.
-    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, _host: &'a GuestHost) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }
 }

@@ -18,6 +18,7 @@ use gantry_model::rpc::calls::{CallOutcome, InstanceStart, InstanceStop};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 
+use super::GuestHost;
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
@@ -40,33 +41,35 @@ pub(crate) enum LocalOverride {
 
 /// Performs a local override, and journals it before and after. Returns notes for the operator.
 pub(crate) async fn run_local_override(
-    env: &NodeEnv,
+    host: &GuestHost,
     instance: InstanceUuid,
     action: LocalOverride,
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
+    let env = &host.env;
     let guest = env.find_guest(instance).await?;
     let last = env
         .run_with_journal("read a last start", move |journal| journal.last_start(instance))
         .await;
     let last = last.map_err(|error| error.to_fault("find out how the guest was started last"))?;
     match action {
-        LocalOverride::Start => start(env, instance, guest, last, forced).await,
+        LocalOverride::Start => start(host, instance, guest, last, forced).await,
         LocalOverride::Stop { after_another: true, .. } if guest.is_none() => {
             let note = "it was already being stopped; your timeout was applied as an upper limit";
             Ok(vec![note.to_owned()])
         }
-        LocalOverride::Stop { timeout, .. } => stop(env, guest, last, timeout, forced).await,
+        LocalOverride::Stop { timeout, .. } => stop(host, guest, last, timeout, forced).await,
     }
 }
 
 async fn start(
-    env: &NodeEnv,
+    host: &GuestHost,
     instance: InstanceUuid,
     guest: Option<GuestReport>,
     last: Option<LastStart>,
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
+    let env = &host.env;
     let refuse = |code, text| Err(Fault::new(code, text));
     let Some(LastStart { spec, is_growing, is_switching, .. }) = last else {
         let text =
@@ -108,7 +111,7 @@ async fn start(
         let attempted = format!("start instance {}", spec.name);
         // The hypervisor still has the remains of the last run.
         if let Some(shut_down) = shut_down {
-            stop_call(shut_down, None, Millis(0)).execute(env).await?;
+            stop_call(shut_down, None, Millis(0)).execute(host).await?;
         }
         let hypervisor = env.hypervisors.get(spec.hvparams.kind());
         let hypervisor = hypervisor.map_err(|error| guest_fault(&error, &attempted))?;
@@ -121,7 +124,7 @@ async fn start(
         if let gantry_model::params::HvParams::Kvm(params) = &mut start.spec.hvparams {
             params.clear_start_requests();
         }
-        let started = tokio::time::timeout(LOCAL_START_TIMEOUT, start.execute(env)).await;
+        let started = tokio::time::timeout(LOCAL_START_TIMEOUT, start.execute(host)).await;
         started.unwrap_or_else(|_| {
             let text = format!("{attempted} took longer than {LOCAL_START_TIMEOUT:?}");
             Err(Fault::new(FaultCode::OutcomeUnknown, text))
@@ -131,29 +134,31 @@ async fn start(
 }
 
 async fn stop(
-    env: &NodeEnv,
+    host: &GuestHost,
     guest: Option<GuestReport>,
     last: Option<LastStart>,
     timeout: Millis,
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
+    let env = &host.env;
     let Some(guest) = guest else {
         return Err(Fault::new(FaultCode::WrongState, "it does not run here"));
     };
     let action =
         new_action(env, LocalActionKind::Stop, &guest.name, guest.instance, guest.epoch, forced);
-    run_journaled(env, action, stop_call(&guest, last, timeout).execute(env)).await
+    run_journaled(env, action, stop_call(&guest, last, timeout).execute(host)).await
 }
 
 /// Kills a guest and releases its disks, without a record that would keep the watcher from starting
 /// the instance later.
-pub(crate) async fn kill_guest(env: &NodeEnv, guest: &GuestReport) -> Result<(), Fault> {
+pub(crate) async fn kill_guest(host: &GuestHost, guest: &GuestReport) -> Result<(), Fault> {
     let instance = guest.instance;
-    let last = env
+    let last = host
+        .env
         .run_with_journal("read a last start", move |journal| journal.last_start(instance))
         .await;
     let last = last.map_err(|error| error.to_fault("find out how the guest was started last"))?;
-    stop_call(guest, last, Millis(0)).execute(env).await.map(drop)
+    stop_call(guest, last, Millis(0)).execute(host).await.map(drop)
 }
 
 fn stop_call(guest: &GuestReport, last: Option<LastStart>, timeout: Millis) -> InstanceStop {

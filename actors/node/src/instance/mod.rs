@@ -1,4 +1,4 @@
-//! Node calls that start, stop and reboot guests.
+//! Guests: the instance actor, their consoles, and the calls that start, stop and change them.
 
 pub(crate) mod actor;
 mod await_boot;
@@ -15,63 +15,54 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_hv::{GuestIntent, HvError, Hypervisor, StoppedBy};
+use gantry_hv::{GuestIntent, HvError, StoppedBy};
+use gantry_model::config::GuestSpec;
 use gantry_model::config::disks::DiskKind;
-use gantry_model::config::{GuestSpec, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::names::InstanceName;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{
     CallOutcome, InstanceReboot, InstanceStart, InstanceStop, Recovery,
 };
 use gantry_storage::StorageError;
 
+use self::tunnels::TunnelsActor;
+use crate::backup::Backups;
+use crate::backup::live_restore::end_export;
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
-use crate::disk::{self, links};
+use crate::disk::attach::{attach, detach_all};
+use crate::disk::{self};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-use crate::hypervisor::HypervisorHandle;
+use crate::fencing::{NodeFencing, admit_guest};
+use crate::image::Images;
+use crate::network::{NodeNetwork, firewall, metadata, private};
+use crate::services::handle::ActorHandle;
 use crate::transfers::Subject;
 
-pub(crate) fn hypervisor(
-    env: &NodeEnv,
-    kind: HypervisorKind,
-    attempted: &str,
-) -> Result<Arc<dyn Hypervisor>, Fault> {
-    env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))
-}
-
-pub(crate) fn hypervisor_handle<'a>(
-    env: &'a NodeEnv,
-    kind: HypervisorKind,
-    attempted: &str,
-) -> Result<&'a HypervisorHandle, Fault> {
-    env.hypervisor_actors.get(kind).map_err(|error| guest_fault(&error, attempted))
+/// The handles of all that a guest needs from its node.
+pub(crate) struct GuestHost {
+    pub(crate) env: Arc<NodeEnv>,
+    pub(crate) fencing: Arc<NodeFencing>,
+    pub(crate) network: NodeNetwork,
+    pub(crate) images: Images,
+    pub(crate) backups: Arc<Backups>,
+    /// Has the connections of clients to displays and guests.
+    pub(crate) tunnels: ActorHandle<TunnelsActor>,
 }
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: GuestIntent<'_>) -> Recovery {
-    match hypervisor(env, kind, "check the state of a guest") {
+    match env.hypervisor(kind, "check the state of a guest") {
         Ok(hypervisor) => hypervisor.recover(intent).await,
         // The hypervisor has since been disabled on this node, so its guests cannot be seen.
         Err(fault) => Recovery::Unknown(fault.one_line()),
     }
 }
 
-/// Attaches a disk for a guest, and creates the disk's symlink.
-pub(crate) async fn attach(
-    env: &NodeEnv,
-    disk: &Volume,
-    guest: Option<&InstanceName>,
-) -> Result<Device, StorageError> {
-    let device = env.storage.get(disk.template())?.attach_for_guest(disk).await?;
-    disk_links::add(env, disk, &device, guest).await;
-    Ok(device)
-}
-
 /// Attaches the disks of a guest, all or none. Every new guest passes through here.
-pub(crate) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<Device>, Fault> {
-    crate::fencing::admit_guest(env).await?;
+pub(crate) async fn attach_all(host: &GuestHost, spec: &GuestSpec) -> Result<Vec<Device>, Fault> {
+    let env = &host.env;
+    admit_guest(&host.fencing).await?;
     let mut devices = Vec::with_capacity(spec.disks.len());
     for (n_attached, disk) in spec.disks.iter().enumerate() {
         match attach(env, disk, Some(&spec.name)).await {
@@ -92,9 +83,9 @@ pub(crate) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<De
 
 /// Waits for a guest's networks, and puts its firewall rules in place. This must precede every
 /// start.
-pub(crate) async fn protect_nics(env: &NodeEnv, spec: &GuestSpec) -> Result<(), Fault> {
-    crate::network::private::require(env, spec.hvparams.kind(), &spec.nics).await?;
-    crate::network::firewall::protect(env, spec.hvparams.kind(), spec.instance, &spec.nics).await
+pub(crate) async fn protect_nics(host: &GuestHost, spec: &GuestSpec) -> Result<(), Fault> {
+    private::require(&host.network, spec.hvparams.kind(), &spec.nics).await?;
+    firewall::protect(&host.network, spec.hvparams.kind(), spec.instance, &spec.nics).await
 }
 
 /// Fails if a disk is mounted on the node, which the kernel shows by refusing an exclusive open. A
@@ -122,27 +113,11 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
     Ok(())
 }
 
-/// Detaches the disks of a guest that is not running, and returns a note for each failure. A disk
-/// that stays attached is harmless, because attaching is idempotent.
-pub(crate) async fn detach_all(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
-    let mut notes = Vec::new();
-    for disk in disks {
-        disk_links::remove(env, disk).await;
-        let detached = match env.storage.get(disk.template()) {
-            Ok(storage) => storage.detach(disk).await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = detached {
-            tracing::warn!(disk = %disk.uuid, %error, "could not detach a disk");
-            let fault = disk_fault(&error, &format!("disk {} is still attached", disk.index));
-            notes.push(fault.one_line());
-        }
-    }
-    notes
-}
-
 impl CallHandler for InstanceStart {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = GuestHost;
+
+    fn execute<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        let env = &host.env;
         async move {
             let spec = &self.spec;
             let attempted = format!("start instance {}", spec.name);
@@ -153,9 +128,9 @@ impl CallHandler for InstanceStart {
             revoked.map_err(|error| error.to_fault(&attempted))?;
             // An existing guest is protected as it runs, and `spec` may contain pending changes.
             if !resumes {
-                protect_nics(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
+                protect_nics(host, spec).await.map_err(|fault| fault.context(&*attempted))?;
             }
-            let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
+            let disks = attach_all(host, spec).await.map_err(|fault| fault.context(&*attempted))?;
             refuse_mounted(env, spec, &disks).await?;
             let started = if self.paused {
                 hypervisor.start_paused(spec, &disks).await
@@ -171,7 +146,7 @@ impl CallHandler for InstanceStart {
                             "it gets {memory} instead of {max}: the node has no more free memory"
                         )
                     }));
-                    let mut warnings = crate::network::metadata::offer(env, spec).await;
+                    let mut warnings = metadata::offer(&host.network, spec).await;
                     warnings.extend(disk::record_clients(env, &spec.disks).await);
                     Ok(CallOutcome { warnings, ..CallOutcome::with_notes(started.notes) })
                 }
@@ -187,8 +162,8 @@ impl CallHandler for InstanceStart {
         .boxed()
     }
 
-    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        recover(env, self.spec.hvparams.kind(), GuestIntent::Start(self)).boxed()
+    fn recover<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Recovery> {
+        recover(&host.env, self.spec.hvparams.kind(), GuestIntent::Start(self)).boxed()
     }
 }
 
@@ -202,7 +177,7 @@ pub(crate) async fn refuse_second_guest(
     spec: &GuestSpec,
     attempted: &str,
 ) -> Result<bool, Fault> {
-    let own = hypervisor_handle(env, spec.hvparams.kind(), attempted)?;
+    let own = env.hypervisor_handle(spec.hvparams.kind(), attempted)?;
     own.announce_guest(spec.instance).await.map_err(|fault| fault.context(attempted))?;
     let mut exists = false;
     for handle in env.hypervisor_actors.candidates(spec.instance) {
@@ -225,10 +200,13 @@ pub(crate) async fn refuse_second_guest(
 }
 
 impl CallHandler for InstanceStop {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = GuestHost;
+
+    fn execute<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        let env = &host.env;
         async move {
             let attempted = format!("stop instance {}", self.instance);
-            let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
+            let hypervisor = env.hypervisor(self.hypervisor, &attempted)?;
             if let Some(epoch) = self.epoch {
                 let running = hypervisor.query(self.instance).await;
                 let running = running.map_err(|error| guest_fault(&error, &attempted))?;
@@ -242,8 +220,8 @@ impl CallHandler for InstanceStop {
             env.resources_changed.notify_one();
             if stopped.is_ok() {
                 // A lost job may have left NBD exports behind.
-                super::backup::live_restore::end_export(env, self.instance);
-                crate::network::firewall::release(env, self.hypervisor, self.instance);
+                end_export(&host.backups, self.instance);
+                firewall::release(&host.network, self.hypervisor, self.instance);
             }
             let stopped = stopped.map_err(|error| match error {
                 // The guest's state is the whole message, so no context is added.
@@ -260,7 +238,8 @@ impl CallHandler for InstanceStop {
 
     /// The guest's state shows whether it was stopped. The disks are simply detached again, because
     /// detaching is idempotent.
-    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Recovery> {
+        let env = &host.env;
         async move {
             let mut recovered = recover(env, self.hypervisor, GuestIntent::Stop(self)).await;
             if let Recovery::Done(outcome) = &mut recovered {
@@ -282,10 +261,12 @@ fn stop_note(stopped: StoppedBy) -> Option<&'static str> {
 }
 
 impl CallHandler for InstanceReboot {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("reboot instance {}", self.instance);
-            let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
+            let hypervisor = env.hypervisor(self.hypervisor, &attempted)?;
             let rebooted = hypervisor.reset(self.instance, self.mark).await;
             rebooted.map_err(|error| guest_fault(&error, &attempted))?;
             Ok(CallOutcome::default())

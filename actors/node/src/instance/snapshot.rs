@@ -16,7 +16,6 @@ use gantry_storage::{Storage, StorageError, UserSnapshots};
 use gantry_wire::ErrorChain;
 use uuid::Uuid;
 
-use super::hypervisor;
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
 use crate::disk::{
@@ -24,7 +23,7 @@ use crate::disk::{
 };
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-use crate::migration::live_copy::{await_copies, release_guest};
+use crate::hypervisor::copies::{await_copies, release_guest};
 
 /// The deadline of a copy, longer than any copy takes. The call's timeout ends a copy that stalls.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -135,7 +134,7 @@ async fn take(
 async fn execute(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Fault> {
     let instance = call.instance;
     let to_fault = |error| guest_fault(&error, "reach the guest");
-    let hypervisor = &*hypervisor(env, call.hypervisor, ERROR_CONTEXT)?;
+    let hypervisor = &*env.hypervisor(call.hypervisor, ERROR_CONTEXT)?;
     let stored = |volume| {
         Ok(DiskWithStorage { volume, storage: disk::storage_of(env, volume, "use a snapshot")? })
     };
@@ -180,6 +179,8 @@ async fn execute(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, 
 }
 
 impl CallHandler for InstanceSnapshot {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         execute(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
     }

@@ -150,3 +150,23 @@ impl JournalError {
         if matches!(self, Self::Disk { .. }) { fault.into_retryable() } else { fault }
     }
 }
+
+/// Why a rule failed.
+pub(super) enum RuleError {
+    /// The rule refuses the request. The rest of the flush continues.
+    Refused(JournalError),
+    /// The database failed, which fails the whole flush.
+    Database(redb::Error),
+}
+
+impl From<JournalError> for RuleError {
+    fn from(error: JournalError) -> Self {
+        Self::Refused(error)
+    }
+}
+
+impl<E: Into<redb::Error>> From<E> for RuleError {
+    fn from(error: E) -> Self {
+        Self::Database(error.into())
+    }
+}

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use redb::Database;
 
 use super::JournalError;
+use super::error::RuleError;
 use super::open::{Medium, begin_write};
-use super::rules::RuleError;
 use super::tables::Tables;
 
 /// The maximum number of writers in one flush. A batch costs one page allocation and one fsync. A

@@ -19,7 +19,7 @@ use gantry_wire::Stored;
 use redb::{ReadableTable, ReadableTableMetadata};
 use serde::{Deserialize, Serialize};
 
-use super::rules::RuleError;
+use super::error::RuleError;
 use super::tables::{META_TERM, Tables, encode};
 use super::{Journal, JournalError};
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::fault_injection;
-use gantry_model::fault_injection::Guard;
+use gantry_model::fault_injection::{self, Guard};
 use gantry_model::ids::{JobAttempt, JobId, MasterTerm, Revision, RunEpoch};
 use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::messages::CallNode;
@@ -11,30 +10,11 @@ use gantry_model::rpc::calls::{InstanceAccept, InstanceChangeOwner, InstanceStar
 use gantry_model::units::Timestamp;
 use redb::ReadableTable;
 
+use super::error::RuleError;
 use super::tables::{
     META_REVISION, META_SETTLED_BELOW, META_TERM, StepKey, Tables, decode, step_key,
 };
 use super::{Begin, JournalError, local};
-
-/// Why a rule failed.
-pub(super) enum RuleError {
-    /// The rule refuses the request. The rest of the flush continues.
-    Refused(JournalError),
-    /// The database failed, which fails the whole flush.
-    Database(redb::Error),
-}
-
-impl From<JournalError> for RuleError {
-    fn from(error: JournalError) -> Self {
-        Self::Refused(error)
-    }
-}
-
-impl<E: Into<redb::Error>> From<E> for RuleError {
-    fn from(error: E) -> Self {
-        Self::Database(error.into())
-    }
-}
 
 /// Refuses a master whose term has been superseded.
 fn check_term(tables: &Tables<'_>, term: MasterTerm) -> Result<(), RuleError> {

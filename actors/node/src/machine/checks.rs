@@ -9,8 +9,6 @@ use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 use gantry_model::verify::{Code, HealthCheck, Problem};
 use nix::unistd::{AccessFlags, access};
 
-use crate::image::files::ImageFiles;
-
 /// The free space that the state directory needs. With less, the next snapshot of a large cluster's
 /// state may not fit. A higher limit would complain about small system disks.
 const STATE_FREE_BYTES_MIN: u64 = 256 << 20;
@@ -53,20 +51,6 @@ pub(super) fn find_problems(check: &HealthCheck, state_dir: &Path) -> Vec<Proble
         let fix = format!("free some space on the file system that `df {dir}` shows");
         report(Code::NodeSetup, format!("{dir} has less than {free_mib_min} MiB free"), fix);
     }
-    problems.extend(find_lost_images(check, state_dir));
-    problems
-}
-
-/// Only looks for the files: reading them would take too long.
-fn find_lost_images(check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for (image, name) in &check.images {
-        if !ImageFiles::new(state_dir, *image).copy_path().is_file() {
-            let text = format!("its copy of image {name} is missing");
-            let fix = format!("run `gnt-image copy {name}`");
-            problems.push(Problem::new(Code::NodeSetup, text, fix).error_if(false));
-        }
-    }
     problems
 }
 
@@ -83,26 +67,7 @@ fn install_hint(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::ids::ImageUuid;
-
     use super::*;
-
-    #[test]
-    fn a_deleted_copy_of_an_image_is_reported() {
-        let state_dir = tempfile::tempdir().expect("a directory");
-        let image = ImageUuid(Default::default());
-        let images = vec![(image, "netinst".parse().expect("valid"))];
-        let check = HealthCheck { images, ..HealthCheck::default() };
-        let is_reported = || {
-            let problems = find_problems(&check, state_dir.path());
-            problems.iter().any(|problem| problem.fix == "run `gnt-image copy netinst`")
-        };
-        let files = ImageFiles::new(state_dir.path(), image);
-        files.create("raw").expect("created");
-        assert!(!is_reported());
-        std::fs::remove_file(files.copy_path()).expect("removed");
-        assert!(is_reported());
-    }
 
     // covers: V25 V34
     #[test]

@@ -1,6 +1,7 @@
 //! The machine that a node runs on: a real one, or one of fixed size in a simulation.
 
 mod checks;
+pub(crate) mod master_address;
 
 use std::path::Path;
 
@@ -26,6 +27,11 @@ pub trait Machine: Send + Sync + 'static {
     /// Whether the node may set up private networks. False for a simulated machine.
     fn has_network(&self) -> bool {
         false
+    }
+
+    /// Whether a file exists. A simulated machine lacks none.
+    fn has_file(&self, _path: &Path) -> bool {
+        true
     }
 
     /// The file that resets the machine at once when `b` is written to it.
@@ -62,6 +68,10 @@ impl Machine for ThisMachine {
 
     fn has_network(&self) -> bool {
         true
+    }
+
+    fn has_file(&self, path: &Path) -> bool {
+        path.is_file()
     }
 
     fn open_sysrq_trigger(&self) -> std::io::Result<std::fs::File> {

@@ -1,15 +1,12 @@
 //! Live block copy: copies the disks of a running guest, locally or to another node.
 
-use std::time::Duration;
-
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{
-    CopyTarget, DeadlineState, DiskCopy, Endpoint, HvError, Hypervisor, MigrationChannel, Progress,
-    QuiesceReason, ShutdownDeadline,
+    CopyTarget, DiskCopy, Endpoint, HvError, Hypervisor, MigrationChannel, QuiesceReason,
 };
 use gantry_link::BulkStream;
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::Fault;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, CopyDestination, CopyStage, InstanceCopyDisks, Recovery,
@@ -18,23 +15,19 @@ use gantry_model::rpc::progress::{self, Activity};
 use gantry_wire::ErrorChain;
 use tokio::net::UnixStream;
 
-use super::as_progress;
 use super::incoming::GuestDisk;
 use super::live_verify::Verifier;
 use super::tunnel::{Failure, Tunnels, log_failure, run_tunnel};
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
 use crate::disk;
+use crate::disk::attach::attach;
+use crate::disk::io::transfer_fault;
 use crate::env::NodeEnv;
-use crate::export::dump;
 use crate::faults::{disk_fault, guest_fault};
+use crate::hypervisor::copies::{COPY_ERROR_CONTEXT, as_progress, await_copies, release_guest};
 use crate::hypervisor::{HypervisorHandle, IncomingGuest};
-use crate::instance::{attach, hypervisor, hypervisor_handle};
 
-/// How often the hypervisor is polled for progress. A higher value delays the end of every copy.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-const ERROR_CONTEXT: &str = "copy the disks of the running guest";
 const VERIFY_ERROR_CONTEXT: &str = "read the disks and their copies";
 
 /// Connects a disk stream from the guest's source node to the hypervisor that accepted the guest.
@@ -56,41 +49,16 @@ impl MigrationChannel for Tunnel<'_> {
     }
 }
 
-/// Waits until the copies have caught up. Returns their progress if the deadline passes first.
-pub(crate) async fn await_copies(
-    hypervisor: &dyn Hypervisor,
-    instance: InstanceUuid,
-    mut deadline: ShutdownDeadline,
-) -> Result<Option<Progress>, Fault> {
-    let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
-    let mut last = Progress::default();
-    let copies = hypervisor.live_copy().map_err(to_fault)?;
-    while let Some(progress) = copies.progress(instance).await.map_err(to_fault)? {
-        if std::mem::replace(&mut last, progress) != progress {
-            gantry_host::stall::report_progress();
-        }
-        match deadline.state() {
-            DeadlineState::Remaining(_) => tokio::time::sleep(POLL_INTERVAL).await,
-            DeadlineState::Expired => return Ok(Some(progress)),
-            DeadlineState::Canceled => {
-                let text = "the copy was canceled; the guest keeps its disks";
-                return Err(Fault::new(FaultCode::Canceled, text));
-            }
-        }
-    }
-    Ok(None)
-}
-
 async fn begin(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
     call: &InstanceCopyDisks,
     to: Option<&CopyDestination>,
 ) -> Result<(), Fault> {
-    let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
+    let to_fault = |error| guest_fault(&error, COPY_ERROR_CONTEXT);
     let copies = hypervisor.live_copy().map_err(to_fault)?;
     let mut disk_copies = Vec::new();
-    let tunnels = Tunnels::new(env, hypervisor_handle(env, call.hypervisor, ERROR_CONTEXT)?);
+    let tunnels = Tunnels::new(env, env.hypervisor_handle(call.hypervisor, COPY_ERROR_CONTEXT)?);
     let tunnel = to.map(|to| Tunnel(&tunnels, call.instance, to));
     for (from, copy) in &call.disks {
         let target = match &tunnel {
@@ -98,29 +66,13 @@ async fn begin(
             None => {
                 let device = attach(env, copy, None)
                     .await
-                    .map_err(|error| disk_fault(&error, ERROR_CONTEXT))?;
+                    .map_err(|error| disk_fault(&error, COPY_ERROR_CONTEXT))?;
                 CopyTarget::Disk(copy, device)
             }
         };
         disk_copies.push(DiskCopy { from: *from, id: copy.uuid.0, target });
     }
     copies.begin(call.instance, &disk_copies).await.map_err(to_fault)
-}
-
-/// Cancels all block copies, closes all fleecing images, and resumes the guest if it is quiesced.
-pub(crate) async fn release_guest(
-    hypervisor: &dyn Hypervisor,
-    instance: InstanceUuid,
-    unwanted: &[uuid::Uuid],
-) -> Result<(), HvError> {
-    let (Ok(copies), Ok(quiescer)) = (hypervisor.live_copy(), hypervisor.quiescer()) else {
-        return Ok(());
-    };
-    let mut abandoned = copies.abandon(instance, unwanted).await;
-    if let Ok(fleecing) = hypervisor.fleecing() {
-        abandoned = abandoned.and(fleecing.close(instance).await);
-    }
-    quiescer.release(instance).await.and(abandoned)
 }
 
 /// Switches the guest to the copies, or kills it if that fails. The configuration already names the
@@ -159,11 +111,13 @@ async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
 }
 
 impl CallHandler for InstanceCopyDisks {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let instance = self.instance;
-            let to_fault = |error| guest_fault(&error, ERROR_CONTEXT);
-            let hypervisor = &*hypervisor(env, self.hypervisor, ERROR_CONTEXT)?;
+            let to_fault = |error| guest_fault(&error, COPY_ERROR_CONTEXT);
+            let hypervisor = &*env.hypervisor(self.hypervisor, COPY_ERROR_CONTEXT)?;
             match &self.stage {
                 CopyStage::Run { to, report_after } => {
                     begin(env, hypervisor, self, to.as_ref()).await?;
@@ -185,7 +139,7 @@ impl CallHandler for InstanceCopyDisks {
                     let deadline = call_deadline((*report_after).into());
                     let next = verifier.verify(&disks, *offset, deadline).await;
                     if let Some(next) =
-                        next.map_err(|error| dump::transfer_fault(&error, VERIFY_ERROR_CONTEXT))?
+                        next.map_err(|error| transfer_fault(&error, VERIFY_ERROR_CONTEXT))?
                     {
                         let total = self.disks.iter().map(|(_, copy)| copy.size.bytes()).sum();
                         let progress = progress::Progress::new(Activity::Compare, next, total);
@@ -224,6 +178,8 @@ impl CallHandler for InstanceCopyDisks {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use gantry_link::conformance::{Recorder, accept_transfers};
     use gantry_link::sim::{SimConfig, SimNetwork};
     use gantry_link::{BulkOpen, Link};

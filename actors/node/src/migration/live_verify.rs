@@ -24,11 +24,10 @@ use gantry_storage::{CHECKSUM_BLOCK_BYTES, StorageError, block_checksums};
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
-use crate::bulk::connect;
-use crate::disk::transfer::{Failure, run_disk_io};
+use crate::disk::io::{Canceled, Failure, run_disk_io};
 use crate::env::NodeEnv;
-use crate::export::dump::Canceled;
 use crate::hypervisor::IncomingGuest;
+use crate::streams::connect;
 
 /// How many bytes are read at once. A lower value costs more round trips; a higher one costs more
 /// memory.

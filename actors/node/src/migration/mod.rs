@@ -1,10 +1,14 @@
-//! Node calls for live migration.
+//! Live migration, and the copies of a running guest's disks: the calls, and both ends of their
+//! streams.
+//!
+//! The hypervisor actor owns the migrations that are in progress, so that they end if it fails.
 
 pub(crate) mod incoming;
 pub(crate) mod live_copy;
 pub(crate) mod live_verify;
 mod outgoing;
 mod replies;
+mod streams;
 pub(crate) mod switchover;
 mod tunnel;
 
@@ -19,21 +23,24 @@ use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, InstanceAccept, InstanceDiscard, InstanceMigrate, InstanceResume,
     MigrationInProgress, MigrationStage, Recovery,
 };
-use gantry_model::rpc::progress::{Activity, Progress};
+use gantry_model::rpc::progress::Activity;
 use gantry_model::rpc::report::GuestState;
 use gantry_storage::StorageError;
 
-use self::outgoing;
+pub(crate) use self::streams::accept_streams;
 use self::switchover::require_direct_switchover;
 use self::tunnel::require_post_copy;
 use crate::calls::CallHandler;
+use crate::disk::attach::detach_all;
 use crate::disk::mirror;
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
+use crate::hypervisor::copies::as_progress;
 use crate::hypervisor::{
     HypervisorHandle, IncomingDisks, IncomingGuest, IncomingMigration, SendOutcome,
 };
-use crate::instance::{attach_all, detach_all, hypervisor, hypervisor_handle, refuse_second_guest};
+use crate::instance::{GuestHost, attach_all, refuse_second_guest};
+use crate::network::{firewall, metadata};
 
 /// How many times one call begins a migration that is interrupted. With one try, a restart of the
 /// hypervisor actor would leave a post-copy guest without its memory; more only repeat a panic.
@@ -41,7 +48,7 @@ const SEND_TRIES: u32 = 3;
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_>) -> Recovery {
     let attempted = "check the outcome of a migration";
-    match hypervisor(env, kind, attempted) {
+    match env.hypervisor(kind, attempted) {
         Ok(hypervisor) => match hypervisor.capabilities().live_migration {
             Some(migration) => migration.recover(intent).await,
             // The migration cannot have started.
@@ -92,20 +99,23 @@ async fn permit_switchover(
 }
 
 impl CallHandler for InstanceAccept {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = GuestHost;
+
+    fn execute<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        let env = &host.env;
         async move {
             let spec = &self.spec;
             let attempted = format!("accept instance {} from another node", spec.name);
-            let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
+            let hypervisor = env.hypervisor(spec.hvparams.kind(), &attempted)?;
             let Some(migration) = hypervisor.capabilities().live_migration else {
                 return Err(migration_unsupported(spec.hvparams.kind(), &attempted));
             };
             refuse_second_guest(env, spec, &attempted).await?;
             check_shared(env, spec, &attempted).await?;
-            crate::instance::protect_nics(env, spec)
+            crate::instance::protect_nics(host, spec)
                 .await
                 .map_err(|fault| fault.context(&*attempted))?;
-            let disks = attach_all(env, spec).await.map_err(|fault| fault.context(&*attempted))?;
+            let disks = attach_all(host, spec).await.map_err(|fault| fault.context(&*attempted))?;
             let accepted = migration.accept(spec, &disks).await;
             // If this fails, the rollback removes the guest.
             let disks = if self.with_disks && accepted.is_ok() {
@@ -120,14 +130,14 @@ impl CallHandler for InstanceAccept {
                     let epoch = spec.epoch;
                     let endpoint = Some(endpoint);
                     let incoming = IncomingMigration { epoch, from: self.from, endpoint, disks };
-                    let handle = hypervisor_handle(env, spec.hvparams.kind(), &attempted)?;
+                    let handle = env.hypervisor_handle(spec.hvparams.kind(), &attempted)?;
                     // If one of these fails, the rollback removes the guest.
                     if self.direct_switchover {
                         permit_switchover(handle, self, &attempted).await?;
                     }
                     let expected = handle.expect_guest(spec.instance, incoming).await;
                     expected.map_err(|fault| fault.context(&*attempted))?;
-                    let mut warnings = crate::network::metadata::offer(env, spec).await;
+                    let mut warnings = metadata::offer(&host.network, spec).await;
                     warnings.extend(crate::disk::record_clients(env, &spec.disks).await);
                     Ok(CallOutcome { warnings, ..CallOutcome::default() })
                 }
@@ -140,16 +150,19 @@ impl CallHandler for InstanceAccept {
         .boxed()
     }
 
-    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        recover(env, self.spec.hvparams.kind(), MigrationIntent::Accept(self)).boxed()
+    fn recover<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Recovery> {
+        recover(&host.env, self.spec.hvparams.kind(), MigrationIntent::Accept(self)).boxed()
     }
 }
 
 impl CallHandler for InstanceDiscard {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = GuestHost;
+
+    fn execute<'a>(&'a self, host: &'a GuestHost) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        let env = &host.env;
         async move {
             let attempted = format!("discard the incoming guest of instance {}", self.instance);
-            let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
+            let hypervisor = env.hypervisor(self.hypervisor, &attempted)?;
             let to_fault = |error: HvError| guest_fault(&error, &attempted);
             let switchover = require_direct_switchover(&*hypervisor).map_err(to_fault)?;
             let discarded = switchover.discard(self.instance, self.epoch).await;
@@ -159,23 +172,25 @@ impl CallHandler for InstanceDiscard {
             if !matches!(hypervisor.query(self.instance).await, Ok(None)) {
                 return Ok(CallOutcome::default());
             }
-            crate::network::firewall::release(env, self.hypervisor, self.instance);
+            firewall::release(&host.network, self.hypervisor, self.instance);
             Ok(CallOutcome::with_notes(detach_all(env, &self.disks).await))
         }
         .boxed()
     }
 
     /// Repeating the call is safe, and gives the same answer.
-    fn recover<'a>(&'a self, _: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, _: &'a GuestHost) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }
 }
 
 impl CallHandler for InstanceMigrate {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("move instance {} to another node", self.instance);
-            let handle = hypervisor_handle(env, self.hypervisor, &attempted)?;
+            let handle = env.hypervisor_handle(self.hypervisor, &attempted)?;
             if self.stage == MigrationStage::Switch {
                 // Do this first: a transfer that waits between two calls may hold the guest's lock.
                 let ended = handle.end_outgoing(self.instance).await;
@@ -225,24 +240,21 @@ async fn send(
     Err(Fault::new(FaultCode::EnvironmentError, text).context(attempted))
 }
 
-pub(crate) fn as_progress(activity: Activity, sent: gantry_hv::Progress) -> Progress {
-    let progress = Progress::new(activity, sent.sent_bytes, sent.total_bytes);
-    Progress { remaining: sent.remaining_bytes, ..progress }
-}
-
 const ENDED_AFTER_RESUME: &str = "the guest ended right after it was resumed, and its memory is \
                                   lost; `gnt-instance info` shows how it ended";
 
 impl CallHandler for InstanceResume {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("resume instance {} after its migration", self.instance);
-            let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
+            let hypervisor = env.hypervisor(self.hypervisor, &attempted)?;
             let Some(migration) = hypervisor.capabilities().live_migration else {
                 return Err(migration_unsupported(self.hypervisor, &attempted));
             };
             if let Some(from) = self.rest_from {
-                let handle = hypervisor_handle(env, self.hypervisor, &attempted)?;
+                let handle = env.hypervisor_handle(self.hypervisor, &attempted)?;
                 handle.expect_pages(self.instance, self.epoch, from);
             }
             let resumed = if self.paused {
@@ -279,7 +291,7 @@ impl CallHandler for InstanceResume {
                 return Recovery::NotStarted;
             }
             let attempted = "check whether a guest has resumed";
-            let queried = match hypervisor(env, self.hypervisor, attempted) {
+            let queried = match env.hypervisor(self.hypervisor, attempted) {
                 Ok(hypervisor) => hypervisor.query(self.instance).await,
                 Err(fault) => return Recovery::Unknown(fault.one_line()),
             };

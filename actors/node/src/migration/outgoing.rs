@@ -26,10 +26,10 @@ use super::incoming::{GuestMemory, GuestPages};
 use super::replies::ReplyDecoder;
 use super::switchover::{open_signal_stream, send_signal};
 use super::tunnel::{Tunnels, require_post_copy};
-use crate::bulk::connect;
 use crate::env::NodeEnv;
 use crate::faults::{guest_fault, migration_unsupported};
 use crate::hypervisor::{HypervisorHandle, IncomingGuest, MigrationFuture, SendOutcome};
+use crate::streams::connect;
 
 /// How many bytes are read from a hypervisor at once. A lower value costs more system calls; a
 /// higher one costs more memory per migration.

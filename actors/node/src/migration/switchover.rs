@@ -13,8 +13,8 @@ use gantry_runtime::BulkKind;
 use gantry_wire::{Access, ErrorChain};
 
 use super::tunnel::Tunnels;
-use crate::bulk::connect;
 use crate::hypervisor::{HypervisorHandle, IncomingGuest};
+use crate::streams::connect;
 
 /// Says that the source's guest is stopped, and that only the master can resume it.
 const SIGNAL: &[u8] = &[1];

@@ -12,9 +12,9 @@ use gantry_wire::ErrorChain;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-use crate::bulk::connect;
 use crate::env::NodeEnv;
 use crate::hypervisor::{HypervisorHandle, IncomingGuest};
+use crate::streams::connect;
 
 /// How many bytes are read from a hypervisor at once. A lower value costs more system calls.
 const CHUNK_BYTES: usize = 128 * 1024;

@@ -18,6 +18,8 @@ use crate::env::NodeEnv;
 const POWER_STATUS_TIMEOUT: Duration = Duration::from_secs(50);
 
 impl CallHandler for NodeOob {
+    type Env = NodeEnv;
+
     fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let response = run_helper(env, self, self.action, self.timeout.into()).await?;

@@ -28,7 +28,7 @@ impl PendingReport {
         (Self(receiver), ReportWaiter { _sender: sender })
     }
 
-    pub(super) async fn wait(self) {
+    pub(crate) async fn wait(self) {
         if tokio::time::timeout(REPORT_WAIT_MAX, self.0).await.is_err() {
             tracing::info!("answering a call before the master has the guest's new state");
         }

@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{
     Actor, Context, Escalation, LocalRef, SpawnError, SpawnOptions, Supervision, System,
 };
@@ -21,6 +22,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The caller is then stopped within this time too, so its call remains an open intent instead of
 /// failing the job.
 const FAILURE_DELAY: Duration = Duration::from_secs(1);
+
+/// How long an idle actor without a running guest stays alive. A shorter time would recreate it
+/// between the calls of one job; a longer one costs about 2 KiB per stopped instance and disk.
+const PASSIVATE_AFTER: Duration = Duration::from_secs(60);
 
 /// Why an actor of this node did not answer.
 #[derive(Debug, thiserror::Error)]
@@ -118,6 +123,12 @@ pub(crate) fn child_options(parent: &ActorPath) -> SpawnOptions {
         supervision: Supervision { escalation: Escalation::Report, ..Supervision::default() },
         ..SpawnOptions::default()
     }
+}
+
+/// The options of an instance or disk actor, which exists only while it is needed.
+pub(crate) fn on_demand_options(system: &System) -> SpawnOptions {
+    let parent = node_path(system.node().into());
+    SpawnOptions { passivate_after: Some(PASSIVATE_AFTER), ..child_options(&parent) }
 }
 
 /// The path of the child `name`, which must consist of fixed words, UUIDs and numbers.

@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 pub(crate) struct WorkLocks<Key>(Arc<Mutex<BTreeMap<Key, WorkLock>>>);
 
 impl<Key: Ord> WorkLocks<Key> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Arc::default())
     }
 
     /// Returns the lock for `key`, and forgets the locks that nothing uses.
-    pub(super) fn get(&self, key: Key) -> WorkLock {
+    pub(crate) fn get(&self, key: Key) -> WorkLock {
         let mut locks = self.0.lock();
         locks.retain(|_, lock| lock.is_in_use());
         locks.entry(key).or_default().clone()

@@ -5,11 +5,9 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gantry_model::config::Volume;
+use gantry_model::config::{MirrorRole, Volume};
 use gantry_runtime::Platform;
 use tokio::sync::{oneshot, watch};
-
-use crate::disk::actor::Attachment;
 
 /// What a command does to the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,5 +180,22 @@ impl<T: Send + 'static> Drop for RunningCommand<T> {
                 _ = work => {}
             }
         });
+    }
+}
+
+/// The state of a disk on this node, according to the last command that changed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attachment {
+    Detached,
+    /// The disk has a device. If it is mirrored, its replica is primary or shared.
+    Attached,
+    /// The disk's replica was given this role.
+    Replica(MirrorRole),
+}
+
+impl Attachment {
+    /// Whether a guest, a job or an operator may be using the disk.
+    pub(crate) fn is_in_use(self) -> bool {
+        !matches!(self, Self::Detached | Self::Replica(MirrorRole::Secondary))
     }
 }

@@ -1,29 +1,31 @@
 //! A backend's health: what the node reports about it, and its part of `gnt-cluster verify`.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use gantry_model::config::DiskTemplate;
-use gantry_model::verify::{Code, HealthCheck, HealthReport, Problem};
+use gantry_model::verify::{Code, HealthReport, Problem};
 use gantry_runtime::Context;
 use gantry_storage::Storage as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::StorageActor;
-use crate::health::examine_backend;
 
 /// How long `verify` warns of a panic. A shorter time could hide it from the operator; a longer one
 /// would keep warning of a backend that works.
 const PANIC_REPORTED_FOR: Duration = Duration::from_secs(60 * 60);
+
+/// A check of the backend's pools and disks that has not started yet.
+pub(super) type PendingCheck = BoxFuture<'static, HealthReport>;
 
 /// The health checks of one backend. They run one at a time, because a check of a hung mount never
 /// ends, and each further one would block another thread.
 #[derive(Default)]
 pub(super) struct HealthChecks {
     is_running: bool,
-    waiting: VecDeque<(Arc<HealthCheck>, oneshot::Sender<HealthReport>)>,
+    waiting: VecDeque<(PendingCheck, oneshot::Sender<HealthReport>)>,
 }
 
 /// The finding for a backend that does not answer. `details` may change without making it a new
@@ -59,7 +61,7 @@ impl StorageActor {
     /// Checks the backend's pools and disks. Drops `reply` if an earlier check hangs.
     pub(super) fn check_health(
         &mut self,
-        check: Arc<HealthCheck>,
+        check: PendingCheck,
         reply: oneshot::Sender<HealthReport>,
         ctx: &mut Context<Self>,
     ) {
@@ -79,10 +81,7 @@ impl StorageActor {
         }
         let Some((check, reply)) = self.health_checks.waiting.pop_front() else { return };
         self.health_checks.is_running = true;
-        let env = Arc::clone(&self.env);
-        let template = self.storage.template();
-        let examine = async move { examine_backend(&env, template, &check).await };
-        ctx.spawn_then(examine, move |actor, findings, ctx| {
+        ctx.spawn_then(check, move |actor, findings, ctx| {
             let _unwanted = reply.send(findings);
             actor.health_checks.is_running = false;
             actor.start_health_check(ctx);

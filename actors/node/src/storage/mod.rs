@@ -1,12 +1,13 @@
 //! The storage actor, at `/node/<uuid>/storage/<template>`.
 
 mod capacity;
-mod command;
+pub(crate) mod command;
 mod guarded;
 mod handle;
 mod health;
 mod queue;
-pub(crate) mod replicas;
+mod registry;
+mod replicas;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,22 +22,28 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use self::capacity::Capacity;
-pub(crate) use self::command::{Admission, Release};
+pub(crate) use self::command::{Admission, Attachment, Release};
 use self::command::{Command, Progress};
 pub(crate) use self::guarded::GuardedStorage;
-pub(crate) use self::handle::StorageActors;
+pub(crate) use self::handle::Trigger;
 use self::health::HealthChecks;
 pub(crate) use self::health::unresponsive_problem;
 use self::queue::{CommandQueue, Event};
-use self::replicas::{ReplicaReporter, Trigger};
-use crate::agent::activate::activate_disk;
-use crate::agent::refs::ActorRefs;
-use crate::disk::actor::{Attachment, DiskActor};
-use crate::env::NodeEnv;
+pub(crate) use self::registry::StorageActors;
+use self::replicas::ReplicaReporter;
+use crate::hypervisor::HypervisorActors;
 
 /// How often waiting commands are reconsidered while nothing else happens, because the command that
 /// they wait for may have become stuck. A longer interval delays their refusal.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Is told what the commands of a backend have done to a disk.
+pub(crate) trait DiskListener: Send + Sync {
+    fn attachment_changed(self: Arc<Self>, system: &System, disk: &Volume, attachment: Attachment);
+
+    /// A command that its caller has abandoned may have left the disk attached.
+    fn release(self: Arc<Self>, system: &System, release: Release);
+}
 
 /// What a storage actor inherits from the one that failed before it.
 #[derive(Default)]
@@ -52,8 +59,7 @@ struct InheritedState {
 /// The commands themselves run concurrently, in the tasks of their callers. After a crash the actor
 /// still knows which commands are running, and asks the backend for everything else again.
 pub(crate) struct StorageActor {
-    env: Arc<NodeEnv>,
-    refs: Arc<ActorRefs>,
+    listener: Arc<dyn DiskListener>,
     /// The backend, for the actor's own commands.
     storage: GuardedStorage,
     inherited: Arc<Mutex<InheritedState>>,
@@ -68,18 +74,17 @@ impl StorageActor {
     /// Returns the factory of the actor for `storage`.
     fn factory(
         system: System,
-        env: Arc<NodeEnv>,
-        refs: Arc<ActorRefs>,
+        hypervisors: HypervisorActors,
+        listener: Arc<dyn DiskListener>,
         storage: GuardedStorage,
     ) -> impl Fn() -> Self + Send + 'static {
         let inherited = Arc::new(Mutex::new(InheritedState::default()));
         move || {
             let replicas = storage.capabilities().mirror.is_some().then(|| {
-                Rc::new(ReplicaReporter::new(system.clone(), Arc::clone(&env), storage.clone()))
+                Rc::new(ReplicaReporter::new(system.clone(), hypervisors.clone(), storage.clone()))
             });
             Self {
-                env: Arc::clone(&env),
-                refs: Arc::clone(&refs),
+                listener: Arc::clone(&listener),
                 storage: storage.clone(),
                 inherited: Arc::clone(&inherited),
                 recheck_timer: None,
@@ -107,11 +112,10 @@ impl StorageActor {
             match event {
                 Event::Started(progress) => follow_command(progress, ctx),
                 Event::Attachment(disk, attachment) => {
-                    self.report_attachment(&disk, attachment, ctx);
+                    Arc::clone(&self.listener).attachment_changed(ctx.system(), &disk, attachment);
                 }
                 Event::Release(release) => {
-                    let disk = release.disk.clone();
-                    self.notify_disk(&disk, ctx, move |actor, ctx| actor.release(release, ctx));
+                    Arc::clone(&self.listener).release(ctx.system(), release);
                 }
             }
         }
@@ -120,35 +124,6 @@ impl StorageActor {
                 actor.recheck_timer = None;
                 actor.drive_queue(ctx);
             }));
-        }
-    }
-
-    fn report_attachment(&self, disk: &Volume, attachment: Attachment, ctx: &Context<Self>) {
-        let uuid = disk.uuid;
-        if attachment.is_in_use() {
-            return self.notify_disk(disk, ctx, move |actor, ctx| {
-                actor.record_attachment(uuid, attachment, ctx);
-            });
-        }
-        // The disk may have had another index when it was attached.
-        for actor in self.refs.disks_of(disk.instance) {
-            // An actor that has stopped has no record to update.
-            let _stopped =
-                actor.act(move |actor, ctx| actor.record_attachment(uuid, attachment, ctx));
-        }
-    }
-
-    /// Runs `callback` in the actor of `disk`, and spawns that actor if necessary.
-    fn notify_disk<F>(&self, disk: &Volume, ctx: &Context<Self>, callback: F)
-    where
-        F: FnOnce(&mut DiskActor, &mut Context<DiskActor>) + Send + 'static,
-    {
-        if self.env.is_closing() {
-            return;
-        }
-        let actor = activate_disk(ctx.system(), &self.env, &self.refs, disk.instance, disk.index);
-        if let Err(error) = actor.and_then(|actor| actor.act(callback)) {
-            tracing::debug!(disk = %disk.uuid, %error, "could not notify a disk actor");
         }
     }
 

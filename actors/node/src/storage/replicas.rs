@@ -1,11 +1,10 @@
 //! Reports a backend's replicas to the master, and asks for permission before one is used alone.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_model::config::replicas::{DataState, ReplicaStatus};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{DiskUuid, InstanceUuid, Revision};
+use gantry_model::ids::{InstanceUuid, Revision};
 use gantry_model::messages::{ReplicaReportAck, ReplicaVerdict, ReportReplicas, cluster_path};
 use gantry_runtime::System;
 use gantry_storage::{Mirror, ObservedReplica, StorageError};
@@ -13,9 +12,9 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
 use super::GuardedStorage;
-use crate::env::NodeEnv;
+use super::handle::Trigger;
 use crate::faults::{disk_fault, guest_fault};
-use crate::hypervisor::GUEST_TIMEOUT;
+use crate::hypervisor::{GUEST_TIMEOUT, HypervisorActors};
 
 /// How often running replicas are inspected. A fenced guest pauses this much longer when its link
 /// fails, and any other guest writes to one replica for this long before the master knows.
@@ -35,17 +34,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// fencing policy has changed.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// Why the node reports.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trigger {
-    Poll,
-    /// A job needs the Raft log to have the replicas' current state, and needs them to follow the
-    /// fencing policy.
-    Call,
-    /// This replica is about to be used. See [`gantry_storage::Arbiter::request_use`].
-    Use(DiskUuid),
-}
-
 #[derive(Default)]
 struct LastReport {
     revision: Revision,
@@ -61,7 +49,7 @@ struct LastReport {
 /// not the disk actors: one command lists all replicas, and does not say whose disks they are.
 pub(crate) struct ReplicaReporter {
     system: System,
-    env: Arc<NodeEnv>,
+    hypervisors: HypervisorActors,
     mirror: GuardedStorage,
     /// Locked from observing the replicas until the master has answered.
     last: Mutex<LastReport>,
@@ -69,8 +57,12 @@ pub(crate) struct ReplicaReporter {
 }
 
 impl ReplicaReporter {
-    pub(crate) fn new(system: System, env: Arc<NodeEnv>, mirror: GuardedStorage) -> Self {
-        Self { system, env, mirror, last: Mutex::default(), changed: Notify::new() }
+    pub(crate) fn new(
+        system: System,
+        hypervisors: HypervisorActors,
+        mirror: GuardedStorage,
+    ) -> Self {
+        Self { system, hypervisors, mirror, last: Mutex::default(), changed: Notify::new() }
     }
 
     /// Makes [`Self::watch`] look for replicas soon, because a call may have started one.
@@ -171,7 +163,7 @@ impl ReplicaReporter {
 
             last.acknowledged = None;
             let report = ReportReplicas {
-                node: self.env.node,
+                node: self.system.node().into(),
                 seen_after: last.revision,
                 replicas: last.seen.clone(),
             };
@@ -180,7 +172,7 @@ impl ReplicaReporter {
             let is_policy_new = last.wants_fencing.replace(wants_fencing) != Some(wants_fencing);
             let mut requested_verdict = None;
             for (replica, verdict) in observed.iter().zip(&verdicts) {
-                end_suspensions(&self.env, &self.mirror, replica, verdict).await?;
+                end_suspensions(&self.hypervisors, &self.mirror, replica, verdict).await?;
                 if trigger == Trigger::Use(replica.status.disk) {
                     requested_verdict = Some(verdict.clone());
                 }
@@ -245,7 +237,7 @@ async fn observe(
 }
 
 async fn end_suspensions(
-    env: &NodeEnv,
+    hypervisors: &HypervisorActors,
     mirror: &dyn Mirror,
     replica: &ObservedReplica,
     verdict: &ReplicaVerdict,
@@ -256,7 +248,7 @@ async fn end_suspensions(
     match verdict {
         ReplicaVerdict::Recorded | ReplicaVerdict::Unknown => {}
         ReplicaVerdict::Obsolete | ReplicaVerdict::Refused(_) => return Ok(()),
-        ReplicaVerdict::Superseded(instance) => kill_guest(env, *instance).await?,
+        ReplicaVerdict::Superseded(instance) => kill_guest(hypervisors, *instance).await?,
     }
     tracing::warn!(disk = %replica.status.disk, "a replica continues without its peer");
     for suspension in &replica.suspensions {
@@ -268,9 +260,9 @@ async fn end_suspensions(
 /// Kills a guest, which must not see its suspended writes complete. Its process cannot exit until
 /// they do, so the stop is expected to fail after it has sent its signal. If the hypervisor does
 /// not answer at all, the signal may not have been sent, and this fails.
-async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) -> Result<(), Fault> {
+async fn kill_guest(hypervisors: &HypervisorActors, instance: InstanceUuid) -> Result<(), Fault> {
     tracing::warn!(%instance, "killing a suspended guest whose instance has failed over");
-    for handle in env.hypervisor_actors.candidates(instance) {
+    for handle in hypervisors.candidates(instance) {
         let request = async { handle.hypervisor.stop(instance, Duration::ZERO.into()).await };
         if let Err(error) = handle.guard(GUEST_TIMEOUT, request).await? {
             let reason = guest_fault(&error, "kill the guest").one_line();

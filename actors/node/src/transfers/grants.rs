@@ -82,7 +82,7 @@ pub(crate) enum DumpAccess {
 
 /// An instance that is offered to other clusters.
 pub(crate) struct CrossClusterOffer {
-    pub(super) instance: InstanceUuid,
+    pub(crate) instance: InstanceUuid,
     secret_hash: [u8; 32],
     pub(crate) config: ExportConfig,
     pub(crate) disks: Vec<Volume>,

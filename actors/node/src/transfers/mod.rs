@@ -10,8 +10,7 @@ use std::sync::{Arc, OnceLock};
 use futures_util::FutureExt as _;
 use futures_util::future::{AbortHandle, BoxFuture, LocalBoxFuture, abortable};
 use gantry_host::stall::{ProgressFlag, WorkLock};
-use gantry_link::BulkStream;
-use gantry_model::ids::{ImageUuid, NodeUuid};
+use gantry_model::ids::NodeUuid;
 use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{Actor, Context, Protocol, SpawnError, System};
 use gantry_wire::ActorPath;
@@ -20,21 +19,16 @@ use tokio::sync::watch;
 
 pub(crate) use self::grants::{CrossClusterOffer, DumpAccess, DumpFile, Grant, Subject};
 use self::grants::{Grants, NotGranted};
-use crate::disk::transfer::{DiskPart, send_part};
-use crate::env::NodeEnv;
-use crate::export::cross_cluster::{CrossClusterRequest, serve};
-use crate::export::dump::serve;
-use crate::image::serve;
 use crate::services::handle::{ActorError, ActorHandle, unused_child_path};
 use crate::services::task::{Task, spawn_task};
 use crate::services::work_locks::WorkLocks;
 
-/// The header of a stream that a peer has opened.
-pub(crate) enum StreamRequest {
-    Disk(DiskPart),
-    Dump(DumpFile),
-    CrossCluster(CrossClusterRequest),
-    Image(ImageUuid),
+/// The work of serving one stream.
+pub(crate) struct StreamWork {
+    /// Revoking the grant of this subject aborts the work.
+    pub(crate) subject: Subject,
+    pub(crate) writes_here: bool,
+    pub(crate) future: BoxFuture<'static, ()>,
 }
 
 /// The handle of the actor, with a read-only view of its grants.
@@ -45,13 +39,11 @@ pub(crate) struct Transfers {
 }
 
 impl Transfers {
-    pub(super) fn start(&self, system: &System, env: &Arc<NodeEnv>) -> Result<(), SpawnError> {
-        let node = node_path(env.node);
-        let env = Arc::clone(env);
+    pub(crate) fn start(&self, system: &System) -> Result<(), SpawnError> {
+        let node = node_path(system.node().into());
         let (grants, view) = watch::channel(Grants::default());
         let locks = WorkLocks::new();
         let make = move || TransfersActor {
-            env: Arc::clone(&env),
             grants: grants.clone(),
             streams: Vec::new(),
             locks: locks.clone(),
@@ -87,11 +79,17 @@ impl Transfers {
         Ok(())
     }
 
-    /// Serves a stream. If that is not possible, the peer sees the stream end, and its job fails or
+    /// Serves a stream. `admit` checks the grant again, because it may have been revoked since the
+    /// network thread did. If that fails, the peer sees the stream end, and its job fails or
     /// retries.
-    pub(crate) fn serve(&self, peer: NodeUuid, request: StreamRequest, stream: BulkStream) {
+    pub(crate) fn serve(
+        &self,
+        peer: NodeUuid,
+        admit: impl FnOnce(&Grants) -> Result<StreamWork, NotGranted> + Send + 'static,
+    ) {
         self.actor.tell(move |actor, ctx| {
-            if let Err(error) = actor.serve(peer, request, stream, ctx) {
+            let admitted = admit(&actor.grants.borrow()).map_err(ServeError::from);
+            if let Err(error) = admitted.and_then(|work| actor.serve(work, ctx)) {
                 tracing::info!(%peer, %error, "a stream was not served");
             }
         });
@@ -100,7 +98,6 @@ impl Transfers {
 
 /// If it fails, all grants and streams end, as they do when the daemon restarts.
 struct TransfersActor {
-    env: Arc<NodeEnv>,
     grants: watch::Sender<Grants>,
     /// The link limits their number.
     streams: Vec<OpenStream>,
@@ -142,41 +139,13 @@ impl TransfersActor {
         self.streams.retain(|open| open.subject != subject);
     }
 
-    /// Checks the grant again, because it may have been revoked since the stream was admitted.
-    fn serve(
-        &mut self,
-        peer: NodeUuid,
-        request: StreamRequest,
-        stream: BulkStream,
-        ctx: &Context<Self>,
-    ) -> Result<(), ServeError> {
-        let env = Arc::clone(&self.env);
-        let (subject, work) = match request {
-            StreamRequest::Disk(part) => {
-                let device = self.grants.borrow().device(peer, part.disk)?;
-                let subject = Subject::Disk(part.disk);
-                (subject, send_part(env, device, part, stream).boxed())
-            }
-            StreamRequest::Dump(dump) => {
-                let access = self.grants.borrow().dump_access(peer, &dump)?;
-                let subject = Subject::Dumps(dump.instance);
-                let mut work = serve_dump(env, peer, dump, stream).boxed();
-                if matches!(access, DumpAccess::Write(_)) {
-                    // A job writes one dump at a time, so an earlier stream is a lost attempt.
-                    self.abort_streams(subject);
-                    work = self.locks.get(subject).run(ProgressFlag::default(), work).boxed();
-                }
-                (subject, work)
-            }
-            StreamRequest::CrossCluster(request) => {
-                let offer = self.grants.borrow().offer(&request.secret)?;
-                let subject = Subject::CrossCluster(offer.instance);
-                (subject, serve_cross_cluster(env, request, stream).boxed())
-            }
-            StreamRequest::Image(image) => {
-                (Subject::Image(image), serve_image(env, image, stream).boxed())
-            }
-        };
+    fn serve(&mut self, work: StreamWork, ctx: &Context<Self>) -> Result<(), ServeError> {
+        let StreamWork { subject, writes_here, future: mut work } = work;
+        if writes_here {
+            // A job writes one dump at a time, so an earlier stream is a lost attempt.
+            self.abort_streams(subject);
+            work = self.locks.get(subject).run(ProgressFlag::default(), work).boxed();
+        }
         // Choose the path first: a child that ends in between must not leave its entry behind.
         let path = unused_child_path(ctx, &subject.actor_name());
         self.streams.retain(|open| ctx.system().is_live(&open.path));

@@ -10,7 +10,6 @@ use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_runtime::Context;
 
 use super::NodeActor;
-use crate::agent::activate;
 use crate::hypervisor::AllGuests;
 use crate::reports::feed::FeedEvent;
 
@@ -61,18 +60,18 @@ impl NodeActor {
         is_running: bool,
         ctx: &mut Context<Self>,
     ) {
-        if let Some(actor) = self.refs.instance(instance) {
+        if let Some(actor) = self.instances.get(instance) {
             match actor.act(|actor, ctx| actor.poll_guest(ctx)) {
                 Ok(()) => return,
                 // The actor is passivated or restarting. Drop the ref, so that a new one is
                 // spawned.
                 Err(error) => {
                     tracing::debug!(%instance, %error, "could not notify an instance actor");
-                    self.refs.remove_instance(instance);
+                    self.instances.forget(instance);
                 }
             }
         }
-        if is_running && let Err(error) = activate(ctx.system(), &self.env, &self.refs, instance) {
+        if is_running && let Err(error) = self.instances.activate(ctx.system(), instance) {
             tracing::warn!(%instance, %error, "a running guest has no actor");
         }
     }

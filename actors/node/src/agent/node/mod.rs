@@ -1,6 +1,7 @@
 //! The node actor, at `/node/<uuid>`.
 
 pub(crate) mod guests;
+mod handle;
 pub(crate) mod inspect;
 pub(crate) mod merge;
 pub(crate) mod monitoring;
@@ -27,11 +28,13 @@ use gantry_model::rpc::report::NodeInfo;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, TimerHandle};
 use tokio::sync::watch;
 
-use super::refs::ActorRefs;
+pub(super) use self::handle::NodeHandle;
+use crate::calls::CallRunner;
 use crate::calls::queue::{Answer, CALLS_WAITING_MAX, CallActor, CallQueue, enqueue_call};
 use crate::env::NodeEnv;
-use crate::facts;
+use crate::facts::{self, FactSources};
 use crate::hypervisor::AllGuests;
+use crate::instance::actor::InstanceActors;
 use crate::reports::feed::{FeedEvent, FeedPosition, FeedState, KnownGuests};
 use crate::reports::wait::{PendingReport, ReportWaiter};
 
@@ -62,7 +65,9 @@ pub(crate) enum Readiness {
 /// state again. Its new feed continues the old sequence numbers and starts with a full report.
 pub(crate) struct NodeActor {
     pub(super) env: Arc<NodeEnv>,
-    refs: Arc<ActorRefs>,
+    handle: Arc<NodeHandle>,
+    instances: Arc<InstanceActors>,
+    fact_sources: Arc<FactSources>,
     pub(super) queue: CallQueue,
     /// `None` until the guests are adopted: messages are held back until then.
     pub(super) feed: Option<FeedState>,
@@ -82,13 +87,16 @@ pub(crate) struct NodeActor {
 
 impl NodeActor {
     pub(crate) fn new(
-        env: Arc<NodeEnv>,
-        refs: Arc<ActorRefs>,
+        handle: Arc<NodeHandle>,
+        instances: Arc<InstanceActors>,
+        fact_sources: Arc<FactSources>,
         readiness: watch::Sender<Readiness>,
     ) -> Self {
         Self {
-            env,
-            refs,
+            env: Arc::clone(&instances.host.env),
+            handle,
+            instances,
+            fact_sources,
             queue: CallQueue::new(CALLS_WAITING_MAX),
             feed: None,
             report_waiters: Vec::new(),
@@ -105,8 +113,8 @@ impl NodeActor {
 
     /// Adopts the guests of an earlier run. No other message is handled meanwhile.
     fn adopt(&mut self, backoff: Duration, ctx: &mut Context<Self>) {
-        let env = Arc::clone(&self.env);
-        ctx.hold_then(discover_node(env), move |actor, result, ctx| match result {
+        let discovery = discover_node(Arc::clone(&self.env), Arc::clone(&self.fact_sources));
+        ctx.hold_then(discovery, move |actor, result, ctx| match result {
             Ok(info) => actor.finish_adoption(info, ctx),
             Err(fault) => {
                 let reason = fault.one_line();
@@ -131,7 +139,7 @@ impl NodeActor {
         }
         self.resolve_open_overrides(&guests, ctx);
         let is_info_incomplete = info.hypervisors.len() < self.env.hypervisors.iter().count();
-        let first = self.env.feed_next.load(Ordering::Relaxed);
+        let first = self.handle.feed_next.load(Ordering::Relaxed);
         self.feed = Some(FeedState::new(info, guests, unreadable, first));
         self.begin_reports(ctx);
         if is_info_incomplete {
@@ -163,13 +171,13 @@ impl NodeActor {
 
 /// Waits until each hypervisor has listed its guests once in this run of the daemon, and measures
 /// the node. Without that listing, a report would show the guests of a hypervisor as down.
-async fn discover_node(env: Arc<NodeEnv>) -> Result<NodeInfo, Fault> {
+async fn discover_node(env: Arc<NodeEnv>, sources: Arc<FactSources>) -> Result<NodeInfo, Fault> {
     for handle in env.hypervisor_actors.all() {
         handle.wait_until_adopted().await?;
     }
     let known = env.hypervisor_actors.last_known_guests();
     let guests = known.guests.into_iter().collect();
-    facts::measure_node(&env, guests, facts::STARTUP_VERSION_TIMEOUT).await
+    facts::measure_node(&sources, guests, facts::STARTUP_VERSION_TIMEOUT).await
 }
 
 impl Actor for NodeActor {
@@ -200,7 +208,7 @@ impl Actor for NodeActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.readiness.send_replace(Readiness::Adopting);
         // Set this before reading the guests, so that no change in between is missed.
-        self.refs.node.get_or_init(|| ctx.local());
+        self.handle.actor.get_or_init(|| ctx.local());
         self.adopt(ADOPT_RETRY_FIRST, ctx);
     }
 }
@@ -210,8 +218,8 @@ impl CallActor for NodeActor {
         &mut self.queue
     }
 
-    fn env(&self) -> &Arc<NodeEnv> {
-        &self.env
+    fn runner(&self) -> &Arc<CallRunner> {
+        &self.instances.runner
     }
 
     fn target(&self) -> CallTarget {
@@ -237,8 +245,8 @@ impl Handler<CallNode> for NodeActor {
             return enqueue_call(self, message, reply, ctx);
         }
         // A power cycle is meant for a hung node, so it bypasses the call queue and the journal.
-        let env = Arc::clone(&self.env);
-        let power_cycle = async move { crate::calls::handler(&message.call).execute(&env).await };
+        let runner = Arc::clone(self.runner());
+        let power_cycle = async move { runner.handlers.execute(&message.call).await };
         ctx.spawn_then(power_cycle, |_, answer, _| reply.send(answer));
     }
 }
@@ -301,12 +309,12 @@ impl Handler<LeaveCluster> for NodeActor {
         reply: Reply<Result<(), Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let env = Arc::clone(&self.env);
+        let host = Arc::clone(&self.instances.host);
         let leave = async move {
-            accept_term(&env, message.term).await?;
+            accept_term(&host.env, message.term).await?;
             tracing::warn!("this node was removed from its cluster, and leaves it");
-            crate::network::private::remove_all(&env).await;
-            env.membership.forget().await
+            crate::network::private::remove_all(&host.network).await;
+            host.env.membership.forget().await
         };
         ctx.spawn_then(leave, move |actor, result, ctx| {
             if result.is_ok() {
@@ -333,9 +341,9 @@ impl Handler<GatherFacts> for NodeActor {
         reply: Reply<Result<Vec<Fact>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let env = Arc::clone(&self.env);
+        let sources = Arc::clone(&self.fact_sources);
         let deadline = ctx.delivery().deadline;
-        let gather = facts::gather(env, message.queries, self.guests(), deadline);
+        let gather = facts::gather(sources, message.queries, self.guests(), deadline);
         ctx.spawn_then(gather, move |_, facts, _| reply.send(facts));
     }
 }

@@ -19,9 +19,10 @@ const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl Handler<Ping> for NodeActor {
     fn handle(&mut self, message: Ping, reply: Reply<BootId>, ctx: &mut Context<Self>) {
-        self.env.fencing.record_ping();
+        let own_fencing = &self.instances.host.fencing;
+        own_fencing.record_ping();
         if message.offers_lease {
-            fencing::start_renewals(ctx.system(), &self.env);
+            fencing::start_renewals(ctx.system(), own_fencing);
         }
         reply.send(ctx.system().boot());
     }

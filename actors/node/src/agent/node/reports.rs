@@ -50,13 +50,13 @@ impl NodeActor {
     pub(crate) fn drive_feed(&mut self, event: FeedEvent, ctx: &mut Context<Self>) {
         // The master would take the guests that now end for crashed, or for shut down by their
         // users. It learns the real cause from the first report after the reboot.
-        if self.env.fencing.is_host_shutting_down() {
+        if self.instances.host.fencing.is_host_shutting_down() {
             return;
         }
         let Some(feed) = &mut self.feed else { return };
         let effects = feed.step(event);
         self.report_waiters.retain(|(position, _)| feed.is_sending_up_to(*position));
-        self.env.feed_next.store(feed.next_event_number(), Ordering::Relaxed);
+        self.handle.feed_next.store(feed.next_event_number(), Ordering::Relaxed);
         for effect in effects {
             match effect {
                 FeedEffect::Send { attempt, first, events } => {
@@ -96,7 +96,7 @@ impl NodeActor {
                             tracing::warn!("the leader says that this node is not in the cluster");
                         }
                         ReportAck::Next(_) => {
-                            actor.env.reported.send_replace(true);
+                            actor.handle.reported.send_replace(true);
                             if is_full {
                                 actor.report_local(ctx);
                             }
@@ -230,10 +230,10 @@ impl NodeActor {
         if std::mem::replace(&mut self.measuring, true) {
             return;
         }
-        let env = Arc::clone(&self.env);
+        let sources = Arc::clone(&self.fact_sources);
         let guests = self.guests();
         let measure =
-            async move { facts::measure_node(&env, guests, facts::VERSION_TIMEOUT).await };
+            async move { facts::measure_node(&sources, guests, facts::VERSION_TIMEOUT).await };
         ctx.spawn_then(measure, |actor, measured, ctx| {
             actor.measuring = false;
             match measured {

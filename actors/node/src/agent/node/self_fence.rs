@@ -13,9 +13,8 @@ use gantry_model::messages::SelfFence;
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::{NodeActor, accept_term};
-use crate::agent::refs::ActorRefs;
-use crate::env::NodeEnv;
 use crate::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT, HypervisorHandle};
+use crate::instance::actor::InstanceActors;
 use crate::instance::local_override::kill_guest;
 
 /// How many guests are killed at once. Each kill detaches the guest's disks, so with a low value a
@@ -33,11 +32,10 @@ impl Handler<SelfFence> for NodeActor {
         if std::mem::replace(&mut self.is_self_fencing, true) {
             return reply.send(Ok(Vec::new()));
         }
-        let env = Arc::clone(&self.env);
-        let refs = Arc::clone(&self.refs);
+        let instances = Arc::clone(&self.instances);
         let stopping = async move {
-            accept_term(&env, message.term).await?;
-            stop_all(&env, &refs).await
+            accept_term(&instances.host.env, message.term).await?;
+            stop_all(&instances).await
         };
         ctx.spawn_then(stopping, |actor, stopped, _| {
             actor.is_self_fencing = false;
@@ -47,12 +45,13 @@ impl Handler<SelfFence> for NodeActor {
 }
 
 /// Stops all guests and replicas. Continues after a failure, and returns the last one.
-async fn stop_all(env: &NodeEnv, refs: &ActorRefs) -> Result<Vec<String>, Fault> {
+async fn stop_all(instances: &InstanceActors) -> Result<Vec<String>, Fault> {
+    let env = &instances.host.env;
     let mut stopped = Vec::new();
     let mut failure = None;
     let handles = env.hypervisor_actors.all();
     // A hypervisor that hangs must not keep the guests of the others running.
-    let results = join_all(handles.iter().map(|handle| kill_guests(env, refs, handle))).await;
+    let results = join_all(handles.iter().map(|handle| kill_guests(instances, handle))).await;
     for result in results.into_iter().flatten() {
         match result {
             Ok(guest) => stopped.push(guest),
@@ -75,8 +74,7 @@ async fn stop_all(env: &NodeEnv, refs: &ActorRefs) -> Result<Vec<String>, Fault>
 /// Kills the guests of one hypervisor. Returns a description or a fault for each, or one fault if
 /// they cannot be listed.
 async fn kill_guests(
-    env: &NodeEnv,
-    refs: &ActorRefs,
+    instances: &InstanceActors,
     handle: &HypervisorHandle,
 ) -> Vec<Result<String, Fault>> {
     let guests = match handle.list(ANSWER_TIMEOUT).await {
@@ -86,12 +84,13 @@ async fn kill_guests(
     let kills = guests.into_iter().map(|guest| async move {
         tracing::warn!(instance = %guest.name, "killing a guest, because this node is offline");
         // A shutdown in progress may hold the guest's lock. If its actor is gone, so is the call.
-        if let Some(actor) = refs.instance(guest.instance) {
+        if let Some(actor) = instances.get(guest.instance) {
             let _gone = actor.act(|actor, _| {
                 actor.shorten_running_call(Duration::ZERO);
             });
         }
-        let killed = handle.guard(GUEST_TIMEOUT, Box::pin(kill_guest(env, &guest))).await;
+        let killed =
+            handle.guard(GUEST_TIMEOUT, Box::pin(kill_guest(&instances.host, &guest))).await;
         killed.flatten().map(|()| format!("instance {}", guest.name))
     });
     futures_util::stream::iter(kills).buffer_unordered(KILLS_AT_ONCE).collect().await

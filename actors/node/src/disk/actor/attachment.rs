@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_model::config::{MirrorRole, Volume};
+use gantry_model::config::Volume;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_runtime::Context;
@@ -14,28 +14,12 @@ use super::DiskActor;
 use crate::disk::find_hypervisor_using;
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
+use crate::storage::command::Attachment;
 use crate::storage::{Admission, Release};
 
 /// How long a release waits for the hypervisors. Other commands for the disk wait meanwhile, and
 /// with a much longer time the backend would count as stuck.
 const GUEST_QUERY_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The state of a disk on this node, according to the last command that changed it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Attachment {
-    Detached,
-    /// The disk has a device. If it is mirrored, its replica is primary or shared.
-    Attached,
-    /// The disk's replica was given this role.
-    Replica(MirrorRole),
-}
-
-impl Attachment {
-    /// Whether a guest, a job or an operator may be using the disk.
-    pub(crate) fn is_in_use(self) -> bool {
-        !matches!(self, Self::Detached | Self::Replica(MirrorRole::Secondary))
-    }
-}
 
 impl DiskActor {
     /// Records the result of a command. The actor stays alive while one of its volumes is in use.

@@ -1,6 +1,7 @@
 //! The disk actor, at `/instance/<uuid>/disk/<n>`.
 
 mod attachment;
+mod registry;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +14,12 @@ use gantry_model::rpc::calls::{CallTarget, NodeCall};
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
 use tokio::sync::oneshot;
 
-pub(crate) use self::attachment::Attachment;
-use crate::agent::refs::ActorRefs;
+pub(crate) use self::registry::DiskActors;
+use crate::calls::CallRunner;
 use crate::calls::queue::{Answer, CallActor, CallQueue, enqueue_call, pause_calls, resume_calls};
 use crate::env::NodeEnv;
 use crate::reports::wait::PendingReport;
+use crate::storage::Attachment;
 
 /// Runs the calls that jobs send for one disk, one at a time, and owns the disk's attachment or the
 /// role of its replica. It releases a disk that a hanging backend has left attached.
@@ -26,7 +28,7 @@ use crate::reports::wait::PendingReport;
 /// resent. The new actor starts no call until the threads and commands of the old one have ended.
 pub(crate) struct DiskActor {
     env: Arc<NodeEnv>,
-    refs: Arc<ActorRefs>,
+    registry: Arc<DiskActors>,
     instance: InstanceUuid,
     disk_idx: u32,
     queue: CallQueue,
@@ -42,17 +44,16 @@ pub(crate) struct DiskActor {
 }
 
 impl DiskActor {
-    pub(crate) fn factory(
-        env: Arc<NodeEnv>,
-        refs: Arc<ActorRefs>,
+    fn factory(
+        registry: Arc<DiskActors>,
         instance: InstanceUuid,
         disk_idx: u32,
     ) -> impl Fn() -> Self + Send + 'static {
         let outstanding = OutstandingWork::default();
         let has_run = AtomicBool::new(false);
         move || Self {
-            env: Arc::clone(&env),
-            refs: Arc::clone(&refs),
+            env: Arc::clone(&registry.runner.env),
+            registry: Arc::clone(&registry),
             instance,
             disk_idx,
             queue: CallQueue::new(1),
@@ -77,7 +78,7 @@ impl Actor for DiskActor {
             return;
         }
         // The ref is missing if a message has interrupted the passivation.
-        self.refs.add_disk(self.instance, self.disk_idx, ctx.local());
+        self.registry.live.lock().insert((self.instance, self.disk_idx), ctx.local());
         let is_paused = pause_calls(self);
         let outstanding = self.outstanding.clone();
         ctx.spawn_then(
@@ -92,7 +93,7 @@ impl Actor for DiskActor {
     }
 
     fn stopping(&mut self, _: &mut Context<Self>) {
-        self.refs.remove_disk(self.instance, self.disk_idx);
+        self.registry.live.lock().remove(&(self.instance, self.disk_idx));
     }
 }
 
@@ -101,8 +102,8 @@ impl CallActor for DiskActor {
         &mut self.queue
     }
 
-    fn env(&self) -> &Arc<NodeEnv> {
-        &self.env
+    fn runner(&self) -> &Arc<CallRunner> {
+        &self.registry.runner
     }
 
     fn target(&self) -> CallTarget {

@@ -78,19 +78,20 @@ impl Handler<ConnectDisplay> for InstanceActor {
         reply: Reply<Result<DisplayConnection, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let env = Arc::clone(&self.env);
+        let host = Arc::clone(&self.registry.host);
         let instance = self.instance;
         let connecting = async move {
-            let guest = env.find_guest(instance).await?;
+            let guest = host.env.find_guest(instance).await?;
             let name = guest.ok_or_else(|| wrong_state("the guest is not running"))?.name;
             let request = async move |hypervisor: Arc<dyn Hypervisor>| {
                 hypervisor.display()?.open(instance).await
             };
             let opened =
-                with_running_guest(Arc::clone(&env), instance, "open the display", request).await?;
+                with_running_guest(Arc::clone(&host.env), instance, "open the display", request)
+                    .await?;
             let socket =
                 timeout(SERVER_TIMEOUT, connect(&opened, &name)).await.map_err(vnc_fault)??;
-            let tunnel = env.tunnels.open(instance, Server::Display, socket).await?;
+            let tunnel = host.tunnels.open(instance, Server::Display, socket).await?;
             Ok(DisplayConnection { tunnel, ticket: opened.ticket })
         };
         ctx.spawn_then(connecting, |_, connected, _| reply.send(connected));

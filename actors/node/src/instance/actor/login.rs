@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use super::InstanceActor;
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
+use crate::instance::GuestHost;
 use crate::instance::tunnels::{Server, Socket};
 
 /// The longest that one address is tried. A guest on this node answers at once, or not at all.
@@ -66,17 +67,18 @@ fn list_addresses(nics: &[Nic], port: u16) -> Vec<SocketAddr> {
 }
 
 async fn connect(
-    env: &NodeEnv,
+    host: &GuestHost,
     instance: InstanceUuid,
     request: ConnectGuest,
 ) -> Result<TunnelId, Fault> {
+    let env = &host.env;
     let stream = match find_guest(env, instance, Some(request.port)).await? {
         (_, Some(stream)) => stream,
         (spec, None) => connect_directly(env, &spec.nics, &request).await?,
     };
     // Without it, only the echo of single keys would be slower.
     let _optional = stream.set_nodelay(true);
-    env.tunnels.open(instance, Server::Guest, Socket::new(stream)).await
+    host.tunnels.open(instance, Server::Guest, Socket::new(stream)).await
 }
 
 async fn connect_directly(
@@ -118,9 +120,9 @@ impl Handler<ConnectGuest> for InstanceActor {
         reply: Reply<Result<TunnelId, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let env = Arc::clone(&self.env);
+        let host = Arc::clone(&self.registry.host);
         let instance = self.instance;
-        let connecting = async move { connect(&env, instance, request).await };
+        let connecting = async move { connect(&host, instance, request).await };
         ctx.spawn_then(connecting, |_, connected, _| reply.send(connected));
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod display;
 pub(crate) mod guest_requests;
 pub(crate) mod login;
+mod registry;
 mod stopping;
 
 use std::sync::Arc;
@@ -23,11 +24,11 @@ use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(crate) use self::registry::InstanceActors;
 use self::stopping::LocalStop;
 use super::console::{Console, INPUT_BYTES_MAX};
 use super::local_override::{LocalOverride, run_local_override};
-use crate::agent::node::NodeActor;
-use crate::agent::refs::ActorRefs;
+use crate::calls::CallRunner;
 use crate::calls::deadline::with_deadline_handle;
 use crate::calls::flow::endangers_data;
 use crate::calls::queue::{Answer, CallActor, CallQueue, enqueue_call, pause_calls, resume_calls};
@@ -55,7 +56,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The new actor starts no call while a thread or command of the old one may still change a disk.
 pub(crate) struct InstanceActor {
     pub(super) env: Arc<NodeEnv>,
-    refs: Arc<ActorRefs>,
+    registry: Arc<InstanceActors>,
     pub(super) instance: InstanceUuid,
     pub(super) queue: CallQueue,
     /// The work of calls that change disks, including those of the actors that failed before this
@@ -82,15 +83,14 @@ struct FollowedGuest {
 }
 
 impl InstanceActor {
-    pub(crate) fn factory(
-        env: Arc<NodeEnv>,
-        refs: Arc<ActorRefs>,
+    fn factory(
+        registry: Arc<InstanceActors>,
         instance: InstanceUuid,
     ) -> impl Fn() -> Self + Send + 'static {
         let disk_changes = OutstandingWork::default();
         move || Self {
-            env: Arc::clone(&env),
-            refs: Arc::clone(&refs),
+            env: Arc::clone(&registry.host.env),
+            registry: Arc::clone(&registry),
             instance,
             queue: CallQueue::new(1),
             disk_changes: disk_changes.clone(),
@@ -152,11 +152,11 @@ impl InstanceActor {
             self.deadline_handle = Some(Arc::default());
         }
         let deadline_handle = self.deadline_handle.clone();
-        let env = Arc::clone(&self.env);
+        let host = Arc::clone(&self.registry.host);
         let instance = self.instance;
         let run = async move {
-            let _running = env.track_call();
-            let overriding = run_local_override(&env, instance, action, forced);
+            let _running = host.env.track_call();
+            let overriding = run_local_override(&host, instance, action, forced);
             with_deadline_handle(deadline_handle, overriding).await
         };
         ctx.spawn_then(run, move |actor, result, ctx| {
@@ -167,23 +167,11 @@ impl InstanceActor {
                 handle.forget_user_shutdown(instance);
                 handle.poll_guest(instance);
             }
-            actor.notify_node(|node, ctx| node.report_local(ctx));
+            (actor.registry.on_override)();
             reply.send(result);
             actor.deadline_handle = None;
             resume_calls(actor, ctx);
         });
-    }
-
-    fn notify_node<F>(&self, callback: F)
-    where
-        F: FnOnce(&mut NodeActor, &mut Context<NodeActor>) + Send + 'static,
-    {
-        if let Some(node) = self.refs.node.get()
-            && let Err(error) = node.act(callback)
-        {
-            let instance = self.instance;
-            tracing::debug!(%instance, %error, "could not notify the node of a call");
-        }
     }
 
     /// Switches the console to this guest, or closes it if there is none.
@@ -243,7 +231,7 @@ impl Actor for InstanceActor {
     }
 
     fn stopping(&mut self, _: &mut Context<Self>) {
-        self.refs.remove_instance(self.instance);
+        self.registry.forget(self.instance);
     }
 }
 
@@ -252,8 +240,8 @@ impl CallActor for InstanceActor {
         &mut self.queue
     }
 
-    fn env(&self) -> &Arc<NodeEnv> {
-        &self.env
+    fn runner(&self) -> &Arc<CallRunner> {
+        &self.registry.runner
     }
 
     fn target(&self) -> CallTarget {

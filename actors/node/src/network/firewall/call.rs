@@ -6,19 +6,24 @@ use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, NodeFirewall, Recovery};
 
 use crate::calls::CallHandler;
-use crate::env::NodeEnv;
+use crate::network::NodeNetwork;
 
 impl CallHandler for NodeFirewall {
-    fn execute<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+    type Env = NodeNetwork;
+
+    fn execute<'a>(
+        &'a self,
+        network: &'a NodeNetwork,
+    ) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let warnings = super::update(env, self).await?;
+            let warnings = super::update(network, self).await?;
             Ok(CallOutcome { warnings, ..CallOutcome::default() })
         }
         .boxed()
     }
 
     /// Repeating the call has no other effect.
-    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+    fn recover<'a>(&'a self, _network: &'a NodeNetwork) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }
 }

@@ -22,6 +22,7 @@ use gantry_model::verify::{Code, Problem};
 pub(crate) use self::actor::FirewallActor;
 pub use self::ruleset::Ruleset;
 use self::tables::{CONNTRACK, NFT, Request};
+use super::NodeNetwork;
 use crate::env::NodeEnv;
 
 /// Whether the node has a firewall actor. Without KVM it has no guests that could be filtered.
@@ -76,12 +77,12 @@ pub(crate) fn find_obstacle(env: &NodeEnv) -> Option<String> {
 
 /// Puts the rules of these NICs in place. This must succeed before their taps are created.
 pub(crate) async fn protect(
-    env: &NodeEnv,
+    network: &NodeNetwork,
     kind: HypervisorKind,
     instance: InstanceUuid,
     nics: &[Nic],
 ) -> Result<(), Fault> {
-    check(env, kind, nics)?;
+    check(&network.env, kind, nics)?;
     if kind != HypervisorKind::Kvm || check_tap_support().is_err() {
         return Ok(());
     }
@@ -89,32 +90,37 @@ pub(crate) async fn protect(
     if nics.is_empty() {
         return Ok(());
     }
-    env.firewall.request(Request::Add { instance, nics }).await
+    network.firewall.request(Request::Add { instance, nics }).await
 }
 
 /// Changes the settings of running guests. Returns warnings for the job's log.
-pub(crate) async fn update(env: &NodeEnv, call: &NodeFirewall) -> Result<Vec<String>, Fault> {
-    let Ok(kvm) = env.hypervisor_actors.get(HypervisorKind::Kvm) else { return Ok(Vec::new()) };
+pub(crate) async fn update(
+    network: &NodeNetwork,
+    call: &NodeFirewall,
+) -> Result<Vec<String>, Fault> {
+    let Ok(kvm) = network.env.hypervisor_actors.get(HypervisorKind::Kvm) else {
+        return Ok(Vec::new());
+    };
     if check_tap_support().is_err() && !kvm.last_known_guests().is_empty() {
         return Ok(vec!["The firewall does not filter guests with user mode networking".into()]);
     }
-    env.firewall.request(Request::Update(call.clone())).await?;
+    network.firewall.request(Request::Update(call.clone())).await?;
     Ok(Vec::new())
 }
 
 /// Removes the rules of a guest that has been stopped, without waiting for that.
-pub(crate) fn release(env: &NodeEnv, kind: HypervisorKind, instance: InstanceUuid) {
+pub(crate) fn release(network: &NodeNetwork, kind: HypervisorKind, instance: InstanceUuid) {
     if kind == HypervisorKind::Kvm {
-        env.firewall.tell(move |actor, ctx| actor.run(Request::Release(instance), None, ctx));
+        network.firewall.tell(move |actor, ctx| actor.run(Request::Release(instance), None, ctx));
     }
 }
 
 /// The finding for `verify` if the rules are not in the kernel and cannot be loaded again.
-pub(crate) async fn find_problem(env: &NodeEnv) -> Option<Problem> {
-    if !is_needed(env) {
+pub(crate) async fn find_problem(network: &NodeNetwork) -> Option<Problem> {
+    if !is_needed(&network.env) {
         return None;
     }
-    let (text, reason) = match env.firewall.ask(|actor, _ctx| actor.failure.clone()).await {
+    let (text, reason) = match network.firewall.ask(|actor, _ctx| actor.failure.clone()).await {
         Ok(failure) => {
             ("its firewall rules cannot be loaded, so guests may be unfiltered", failure?)
         }

@@ -21,11 +21,12 @@ use gantry_model::config::GuestSpec;
 use gantry_model::config::metadata::SERVICE_ADDRESS;
 use gantry_model::params::HypervisorKind;
 use gantry_wire::ErrorChain;
-pub(crate) use guest::GuestMetadata;
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
-use service::Service;
 
+pub(crate) use self::guest::GuestMetadata;
+use self::service::Service;
+use super::NodeNetwork;
 use crate::env::NodeEnv;
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -59,10 +60,11 @@ async fn set_up(env: &NodeEnv, tap: &str) -> Result<[OwnedFd; 2], Failure> {
 
 /// Serves a guest until its tap is gone.
 pub(crate) async fn serve(
-    env: &NodeEnv,
+    network: &NodeNetwork,
     spec: &GuestSpec,
     guest_data: Arc<GuestMetadata>,
 ) -> Result<(), Failure> {
+    let env = &network.env;
     let nic = spec.nics.iter().find(|nic| nic.is_for_communication());
     let nic = nic.ok_or("the guest has no communication interface")?;
     let Some(IpAddr::V4(address)) = nic.ip else {
@@ -72,30 +74,31 @@ pub(crate) async fn serve(
     let tap_index = if_nametoindex(tap.as_str()).map_err(|_| "the guest has no tap")?;
     // Linux does not reuse an index, so a service of an earlier guest has another name.
     let name = format!("{}.{tap_index}", spec.instance);
-    if env.metadata.has_child(name.clone()).await? {
+    if network.metadata.has_child(name.clone()).await? {
         return Ok(());
     }
     let [dhcp, http] = set_up(env, &tap).await?;
     let server =
         http::Server::new(guest_data, Arc::clone(&env.scripts), env.content.images().clone());
     let service = Service { tap, tap_index, address, dhcp, http, server };
-    Ok(env.metadata.start_child(name, service).await?)
+    Ok(network.metadata.start_child(name, service).await?)
 }
 
 /// Serves a guest if it has a communication interface. A failure is returned as a warning, because
 /// the guest runs anyway.
-pub(crate) async fn offer(env: &NodeEnv, spec: &GuestSpec) -> Vec<String> {
+pub(crate) async fn offer(network: &NodeNetwork, spec: &GuestSpec) -> Vec<String> {
     if spec.metadata.is_none() || spec.hvparams.kind() != HypervisorKind::Kvm {
         return Vec::new();
     }
-    match serve(env, spec, Arc::new(GuestMetadata::new(spec))).await {
+    match serve(network, spec, Arc::new(GuestMetadata::new(spec))).await {
         Ok(()) => Vec::new(),
         Err(error) => vec![format!("There is no metadata service: {}", ErrorChain(&*error))],
     }
 }
 
 /// Serves the guests that an earlier run of the daemon started.
-pub(crate) async fn resume(env: &NodeEnv) {
+pub(crate) async fn resume(network: &NodeNetwork) {
+    let env = &network.env;
     let starts =
         env.run_with_journal("read the last starts", |journal| journal.last_starts()).await;
     let starts = starts.inspect_err(|error| {
@@ -108,7 +111,7 @@ pub(crate) async fn resume(env: &NodeEnv) {
     for spec in specs.filter(|spec| spec.metadata.is_some()) {
         let guest = env.find_guest(spec.instance).await;
         if guest.is_ok_and(|guest| guest.is_some_and(|report| report.epoch == spec.epoch)) {
-            for warning in offer(env, &spec).await {
+            for warning in offer(network, &spec).await {
                 tracing::warn!(instance = %spec.name, "{warning}");
             }
         }

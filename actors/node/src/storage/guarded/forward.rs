@@ -22,8 +22,7 @@ use gantry_storage::{
 };
 
 use super::{GuardedStorage, StorageFuture};
-use crate::disk::actor::Attachment;
-use crate::storage::command::{Command, Effect};
+use crate::storage::command::{Attachment, Command, Effect};
 
 /// Runs `$call` as `$command`, on the backend or on one of its capabilities. The arguments in
 /// brackets are copied first, because the command may outlive its caller.

@@ -11,8 +11,9 @@ use gantry_model::ids::DiskUuid;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::command::{Admission, Command, Effect, Outcome, Progress, Refusal, Release, Ticket};
-use crate::disk::actor::Attachment;
+use super::command::{
+    Admission, Attachment, Command, Effect, Outcome, Progress, Refusal, Release, Ticket,
+};
 
 /// How many commands of one backend run at once, and so how many threads or programs it can hang.
 /// A value below the number of running jobs would make quick commands wait for slow ones.

@@ -3,20 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use gantry_host::watchdog::{MachineWatchdog, Watchdog};
 use gantry_host::{CommandRunner, ImagePaths, Pool, RealRunner};
 use gantry_hv::HypervisorRegistry;
-use gantry_model::errors::Fault;
-use gantry_model::messages::{FollowMaster, MembershipStatus};
 use gantry_model::names::NodeName;
-use gantry_model::units::Timestamp;
 use gantry_storage::{Content, StorageRegistry};
 
 use crate::failpoints::CrashPoints;
 use crate::journal::Medium;
+use crate::machine::master_address::{MachineAddress, MasterAddress};
 use crate::machine::{Machine, ThisMachine};
-use crate::master_ip::address::{MachineAddress, MasterAddress};
+use crate::membership::Membership;
 use crate::scripts::{ScriptDirectories, Scripts};
 
 /// Name of the journal in the state directory.
@@ -88,52 +85,4 @@ impl std::fmt::Debug for NodeConfig {
             .field("crash_points", &self.crash_points)
             .finish_non_exhaustive()
     }
-}
-
-/// The node's membership in the cluster: its keys and certificates, and its daemon. Implemented by
-/// the daemon.
-pub trait Membership: Send + Sync + 'static {
-    /// Durably deletes the node's identity. Idempotent.
-    fn forget(&self) -> BoxFuture<'_, Result<(), Fault>>;
-
-    /// Checks on disk whether the identity has been deleted.
-    fn is_forgotten(&self) -> BoxFuture<'_, Result<bool, Fault>>;
-
-    /// Durably replaces the trusted certificate authorities with `bundle` (PEM). Idempotent.
-    fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>>;
-
-    /// Creates new keys, has the cluster certify them, stores them and starts using them. This
-    /// covers the node's own key, and the operator and reader keys if this node has them.
-    fn renew_certificate(&self) -> BoxFuture<'_, Result<(), Fault>>;
-
-    /// Checks on disk whether the CA `authority` signed the stored certificates, no earlier than
-    /// `issued_from`.
-    fn is_renewed<'a>(
-        &'a self,
-        authority: &'a str,
-        issued_from: Timestamp,
-    ) -> BoxFuture<'a, Result<bool, Fault>>;
-
-    /// Reads the earliest expiry of the stored certificates from disk; `None` if there are none.
-    fn read_expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
-        Box::pin(async { Ok(None) })
-    }
-
-    /// Durably records the master and the nodes that must no longer be obeyed, and makes this node
-    /// a Raft member or not, as ordered. That takes a matching certificate, and continues after
-    /// the reply. Idempotent; returns how far the change has come.
-    fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<MembershipStatus, Fault>>;
-
-    /// Asks the daemon to stop the node, join the cluster that issued the token, and start the node
-    /// again. Returns before that has happened.
-    ///
-    /// # Errors
-    /// Fails if the token is not valid, and with `WrongState` if no daemon can restart this node.
-    fn move_to(&self, _token: &str) -> Result<(), Fault> {
-        let code = gantry_model::errors::FaultCode::WrongState;
-        Err(Fault::new(code, "this node has no daemon that could join another cluster"))
-    }
-
-    /// Tells the daemon to stop, once the node has left the cluster and the caller has its answer.
-    fn on_left(&self);
 }

@@ -1,8 +1,6 @@
 //! The actor at `/node/<uuid>/master-ip`, which activates and deactivates the master IP on this
 //! machine and runs the related hooks.
 
-pub(crate) mod address;
-
 use std::sync::Arc;
 use std::time::Duration;
 
