@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use gantry_engine::state::{ClusterState, Command, LeaseTimers, not_known_fault};
+use gantry_engine::automation::LeaseTimers;
+use gantry_engine::state::{ClusterState, Command, not_known_fault};
 use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;

@@ -1,6 +1,6 @@
 //! Tests that no user can starve the jobs of others.
 
-use gantry_engine::state::{FENCING_SOURCE, WATCHER_SOURCE};
+use gantry_engine::automation::{FENCING_SOURCE, WATCHER_SOURCE};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gantry_engine::state::FENCING_SOURCE;
+use gantry_engine::automation::FENCING_SOURCE;
 use gantry_model::fencing::AbsenceKind;
 use gantry_model::ids::JobId;
 use gantry_model::opcodes::{ClusterSetParams, InstanceFailover, JobStatus, NodeSetParams};

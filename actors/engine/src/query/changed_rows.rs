@@ -9,7 +9,7 @@ use gantry_model::messages::ChangedRows;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-use super::{ObservedNode, ObservedState};
+use crate::observed::{ObservedNode, ObservedState};
 use crate::state::ClusterState;
 
 /// Everything that the instance table is computed from.

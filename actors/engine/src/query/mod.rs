@@ -15,24 +15,25 @@ mod job_filter;
 mod lock;
 mod network;
 mod node;
-mod observed;
 mod page;
 mod status_changes;
 mod table;
 mod tags;
 
-pub use changed_rows::{TableSources, changed_rows};
-pub use filter::{CompareAs, CompiledFilter, FilterField};
-pub use instance::{
+pub use self::changed_rows::{TableSources, changed_rows};
+pub use self::filter::{CompareAs, CompiledFilter, FilterField};
+pub use self::instance::{
     InstanceProblems, console_info, disconnected_instances, down_instances, instance_problems,
     instance_status,
 };
-pub use instances_by_node::InstancesByNode;
-pub use observed::{ObservedNode, ObservedState};
-pub use page::NAMED_ROWS_MAX;
-pub use status_changes::StatusChanges;
-pub use table::{LiveData, Names, QueryParams, execute_query, field_definitions, query_config};
-pub use tags::search_tags;
+pub use self::instances_by_node::InstancesByNode;
+pub use self::page::NAMED_ROWS_MAX;
+pub use self::status_changes::StatusChanges;
+pub use self::table::{
+    LiveData, Names, QueryParams, execute_query, field_definitions, query_config,
+};
+pub use self::tags::search_tags;
+pub use crate::observed::{ObservedNode, ObservedState};
 
 #[cfg(test)]
 mod tests;

@@ -14,12 +14,12 @@ use gantry_model::units::MiB;
 use serde_json::{Value, json};
 
 use super::instances_by_node::NodeInstances;
-use super::observed::ObservedNode;
 use super::page::{Row, Rows, last_key};
 use super::table::{
     Column, Columns, LiveData, Names, column, count, flag, list, number, sorted_names, text,
 };
-use crate::memory;
+use crate::observed::ObservedNode;
+use crate::state::nodes::memory;
 use crate::state::{ClusterState, not_found_fault};
 
 pub(super) fn rows<'a>(

@@ -14,8 +14,9 @@ use gantry_model::rpc::report::ReportEvent;
 use gantry_model::transitions::{GuestEnd, GuestObservation};
 use gantry_model::units::Timestamp;
 
-use super::observed::ObservedState;
-use crate::state::{ClusterState, TRANSITIONS_MAX, is_busy};
+use crate::automation::watcher::is_busy;
+use crate::observed::ObservedState;
+use crate::state::{ClusterState, TRANSITIONS_MAX};
 
 /// The guests whose status may have changed and must be checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

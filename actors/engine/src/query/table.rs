@@ -16,9 +16,9 @@ use gantry_model::query::{
 
 use super::filter::{CompareAs, CompiledFilter, FilterField};
 use super::instances_by_node::InstancesByNode;
-use super::observed::ObservedState;
 use super::page::{Page, Row, Rows};
 use super::{cluster, group, instance, job, job_filter, lock, network, node};
+use crate::observed::ObservedState;
 use crate::state::ClusterState;
 
 /// The data that queries need in addition to the replicated state.

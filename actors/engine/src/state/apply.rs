@@ -13,7 +13,7 @@ use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 
-use super::journal::may_change_config;
+use super::jobs::journal::may_change_config;
 use super::{
     Applied, BATCH_MAX, ClusterState, Command, EmittedRecord, Entry, HistoryEvent, InitCluster,
     JobEntry, REQUESTS_MAX,

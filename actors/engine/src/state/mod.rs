@@ -9,61 +9,26 @@
 //! machine decide what to propose. Volatile data (lock queues, waiting jobs, the observed state of
 //! the nodes) is kept elsewhere.
 
-mod accounts;
+mod access;
 mod adoption;
 mod apply;
 mod command;
 mod config;
-mod config_history;
-mod detached;
-mod difference;
-mod drill_schedule;
-mod fencing;
 mod find;
-mod firewall;
-mod grants;
-mod groups;
 mod history;
-mod images;
-mod instance_index;
-mod job_control;
-mod journal;
+mod instances;
+pub(crate) mod jobs;
 pub mod level;
-mod membership;
-mod merge;
 mod networks;
+pub(crate) mod nodes;
 mod notifications;
-mod pool;
-mod private_networks;
-mod quotas;
-mod reconnect;
 mod recovery;
-mod replica_sets;
-mod replication;
-mod repositories;
-mod snapshot_schedule;
-mod submitter;
-mod tags;
-mod task_problems;
-mod task_records;
-mod transitions;
-mod trust;
-mod watcher;
-mod workflows;
 
 #[cfg(feature = "schema")]
 use std::collections::{BTreeMap as Map, BTreeSet as Set};
 use std::io::Write;
 use std::sync::Arc;
 
-pub use command::{Applied, Command, ENTRY_BYTES_MAX, Entry, InitCluster, JobEntry, JobFact};
-pub use config_history::{ChangeRecord, author_of};
-pub use fencing::{
-    FENCING_SOURCE, Fencing, FencingEffect, LeaseTimers, MISSED_POLLS_MAX,
-    POLL_INTERVAL as FENCING_POLL_INTERVAL,
-};
-pub use find::not_known_fault;
-pub(crate) use find::{does_not_exist_fault, not_found_fault};
 use gantry_model::accounts::Accounts;
 use gantry_model::config::adoption::{Adoption, AdoptionPhase};
 use gantry_model::config::backups::Repository;
@@ -86,35 +51,36 @@ use gantry_model::tasks::{InstanceTask, RepositoryTasks};
 use gantry_model::transitions::{GuestHistory, Transition};
 use gantry_model::workflows::WorkflowRecord;
 use gantry_wire::{CodecError, RequestId};
-pub use history::{
-    EmittedRecord, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord,
-};
 use imbl::{OrdMap, OrdSet};
-pub use instance_index::InstanceIndex;
-pub use level::{LevelTooLow, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
-#[cfg(feature = "next-version")]
-pub use level::{NEXT_LEVEL, NEXT_LEVELS};
-pub use membership::{Membership, MembershipRequests, MembershipStep, VOTERS_MAX, n_voters};
-pub use pool::PoolStatus;
-pub use reconnect::ReconnectScheduler;
-pub use recovery::{RECOVERY_ID_GAP, next_generation};
-pub use repositories::{BackupEffects, BackupScheduler};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-pub use snapshot_schedule::{has_active_snapshot_schedule, next_expired_snapshot};
-pub use submitter::Submitter;
-pub use task_problems::{TaskProblem, TaskSubject, TaskTrouble};
-pub use task_records::REPAIR_SOURCE;
-pub use transitions::TRANSITIONS_MAX;
-pub use trust::SECRETS_MAX;
-pub use watcher::is_busy;
-pub use watcher::{ATTEMPTS_MAX, WATCHER_SOURCE, Watcher, WatcherEffect};
-pub use workflows::{
+
+pub use self::access::trust::SECRETS_MAX;
+pub use self::command::{Applied, Command, ENTRY_BYTES_MAX, Entry, InitCluster, JobEntry, JobFact};
+pub use self::find::not_known_fault;
+pub(crate) use self::find::{does_not_exist_fault, not_found_fault};
+pub use self::history::config::{ChangeRecord, author_of};
+pub use self::history::{
+    EmittedRecord, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord,
+};
+pub use self::instances::index::InstanceIndex;
+pub use self::instances::transitions::TRANSITIONS_MAX;
+pub use self::jobs::submitter::Submitter;
+pub use self::jobs::task_records::REPAIR_SOURCE;
+pub use self::jobs::workflows::{
     FINISHED_WORKFLOWS_MAX, StepJob, WORKFLOW_SOURCE, WorkflowChange, WorkflowStep, WorkflowStop,
 };
-
+pub use self::level::{LevelTooLow, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
+#[cfg(feature = "next-version")]
+pub use self::level::{NEXT_LEVEL, NEXT_LEVELS};
 pub use self::networks::NO_NETWORK;
-use crate::memory::ReservationCache;
+pub use self::nodes::membership::{
+    Membership, MembershipRequests, MembershipStep, VOTERS_MAX, n_voters,
+};
+use self::nodes::memory::ReservationCache;
+pub use self::nodes::pool::PoolStatus;
+pub use self::recovery::{RECOVERY_ID_GAP, next_generation};
+pub use crate::automation::{has_active_snapshot_schedule, is_busy};
 
 /// Maximum number of unfinished jobs. Each takes an actor and a record of a few KiB. The limit fits
 /// what scripts submit at once on a large cluster, but keeps a runaway script from filling memory.
@@ -245,7 +211,7 @@ pub struct ClusterState {
     pub workflows: OrdMap<WorkflowId, Arc<WorkflowRecord>>,
     /// The most recently assigned workflow id.
     pub last_workflow: WorkflowId,
-    /// Derived from `instances`. Read it through [`crate::memory::MemoryReservations`].
+    /// Derived from `instances`. Read it through [`nodes::memory::MemoryReservations`].
     #[serde(skip)]
     pub reservation_cache: ReservationCache,
     /// Derived from `instances`. Methods such as [`Self::instances_with_address`] read it.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use gantry_engine::state::{BackupEffects, BackupScheduler, Command};
+use gantry_engine::automation::{BackupEffects, BackupScheduler};
+use gantry_engine::state::Command;
 use gantry_model::deltas::ConfigDelta;
 use gantry_runtime::Context;
 use gantry_wire::RequestId;

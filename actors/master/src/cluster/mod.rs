@@ -40,9 +40,10 @@ mod workflows;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gantry_engine::automation::{ReconnectScheduler, Watcher};
 use gantry_engine::jobs::Scheduler;
 use gantry_engine::query::{ObservedState, StatusChanges};
-use gantry_engine::state::{ClusterState, ReconnectScheduler, Watcher};
+use gantry_engine::state::ClusterState;
 use gantry_model::fault_injection;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::{JobRecord, follow_up_jobs};

@@ -1,13 +1,14 @@
 //! The watcher, which restarts instances that should be running and reconnects their replicas.
 //!
-//! This is a thin shell around [`Watcher`](gantry_engine::state::Watcher): it passes in the
+//! This is a thin shell around [`Watcher`](gantry_engine::automation::Watcher): it passes in the
 //! observed state, then submits the resulting jobs and logs the errors. The watcher can be paused.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gantry_engine::automation::WatcherEffect;
 use gantry_engine::query::{disconnected_instances, down_instances};
-use gantry_engine::state::{ClusterState, Command, WatcherEffect};
+use gantry_engine::state::{ClusterState, Command};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, Revision};

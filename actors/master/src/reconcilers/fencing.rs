@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use gantry_engine::state::{FENCING_POLL_INTERVAL, Fencing, FencingEffect};
+use gantry_engine::automation::{FENCING_POLL_INTERVAL, Fencing, FencingEffect};
 use gantry_model::fencing::FencingChange;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{Ping, PingOthers, SubmitJobs, cluster_path};

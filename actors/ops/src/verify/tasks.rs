@@ -3,7 +3,8 @@
 //! Unlike the other checks, these do not skip an instance while a job works on it. Otherwise each
 //! retry would look like the end of the problem.
 
-use gantry_engine::state::{ClusterState, TaskProblem, TaskSubject};
+use gantry_engine::automation::{TaskProblem, TaskSubject};
+use gantry_engine::state::ClusterState;
 use gantry_link::identity::LEAF_LIFETIME_DAYS;
 use gantry_model::config::backups::BackupId;
 use gantry_model::tasks::{MasterTask, TaskKind, TaskSuccess};

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::config::disks::DiskProblem;
-use gantry_model::config::disks::DiskProblem::{Disconnected, Failed, PeerFailed, StandAlone};
+use gantry_model::config::disks::DiskProblem::{
+    self, Disconnected, Failed, PeerFailed, StandAlone,
+};
 use gantry_model::config::{AdminState, Disk, Instance};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::query::{Cell, DiskHealth, FieldKind};
 use serde_json::json;
 
 use super::super::table::{Column, column, list, text};
-use crate::query::observed::ObservedState;
+use crate::observed::ObservedState;
 use crate::state::ClusterState;
 
 /// Returns each disk with its problem, if any. Returns `None` if the primary node is not connected.

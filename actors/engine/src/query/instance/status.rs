@@ -12,8 +12,9 @@ use serde_json::json;
 
 use super::super::table::{Column, LiveData, column, flag, list, number, text};
 use super::params::{beparams, hvparams};
+use crate::automation::watcher::is_busy;
 use crate::guests::find_observed_blocker;
-use crate::state::{ClusterState, is_busy};
+use crate::state::ClusterState;
 
 /// Returns why the primary node cannot read the guest's state, if that node is connected and
 /// online.

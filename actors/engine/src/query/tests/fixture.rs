@@ -19,7 +19,8 @@ use gantry_wire::BootId;
 use serde::Deserialize as _;
 use uuid::Uuid;
 
-use super::super::{InstancesByNode, LiveData, ObservedState, QueryParams, execute_query};
+use crate::observed::ObservedState;
+use crate::query::{InstancesByNode, LiveData, QueryParams, execute_query};
 use crate::state::tests::sample::{Log, instance_id, instance_name};
 
 pub(super) fn boot(number: u8) -> BootId {

@@ -11,8 +11,8 @@ use gantry_wire::BootId;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::super::{ObservedNode, ObservedState};
 use super::fixture::{boot, guest, info};
+use crate::observed::{ObservedNode, ObservedState};
 use crate::state::tests::sample::{instance_id, node_id};
 
 const CASES: u32 = 2_000;

@@ -6,7 +6,8 @@ use gantry_model::rpc::report::{GuestReport, GuestState, ReportEvent, Unreadable
 use gantry_model::units::Timestamp;
 
 use super::fixture::{boot, guest, info, unreadable};
-use crate::query::{ObservedState, StatusChanges};
+use crate::observed::ObservedState;
+use crate::query::StatusChanges;
 use crate::state::tests::sample::{Log, instance, instance_id, node_id};
 use crate::state::{Applied, Command};
 

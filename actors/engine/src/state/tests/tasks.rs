@@ -10,7 +10,8 @@ use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
 use super::sample::{Log, instance, instance_id, instance_name};
-use crate::state::{BackupScheduler, Command, JobFact};
+use crate::automation::backups::BackupScheduler;
+use crate::state::{Command, JobFact};
 
 /// Times in these tests are minutes since 1970.
 const HOUR: u64 = 60;

@@ -12,7 +12,7 @@ use gantry_model::units::Timestamp;
 use uuid::Uuid;
 
 use super::sample::{Log, node_id, token};
-use crate::state::trust::REVOKED_MAX;
+use crate::state::access::trust::REVOKED_MAX;
 
 fn delta(change: TrustChange) -> Vec<ConfigDelta> {
     vec![ConfigDelta::Trust(Box::new(change))]

@@ -1,6 +1,6 @@
 //! Checks for enabling automatic failover.
 //!
-//! The failover itself is described at [`gantry_engine::state::Fencing`].
+//! The failover itself is described at [`gantry_engine::automation::Fencing`].
 
 use std::collections::BTreeSet;
 

@@ -162,7 +162,7 @@ fn plan_force(
 
 #[cfg(test)]
 mod tests {
-    use gantry_engine::state::ReconnectScheduler;
+    use gantry_engine::automation::ReconnectScheduler;
     use gantry_model::config::ReplicaProblem;
     use gantry_model::units::Timestamp;
 

@@ -1,7 +1,8 @@
 //! OP_INSTANCE_REMOVE_SNAPSHOT: deletes a snapshot. Ganeti has no such opcode.
 
+use gantry_engine::automation::next_expired_snapshot;
 use gantry_engine::jobs::LockStage;
-use gantry_engine::state::{ClusterState, next_expired_snapshot};
+use gantry_engine::state::ClusterState;
 use gantry_model::config::SnapshotState;
 use gantry_model::errors::Fault;
 use gantry_model::jobs::steps::{Step, StepRecord};

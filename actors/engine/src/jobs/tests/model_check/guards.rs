@@ -2,7 +2,8 @@
 
 use stateright::{Checker, HasDiscoveries, Model};
 
-use super::{INVARIANTS, JobEffect, JobModel, NO_TWO_OWNERS};
+use super::{INVARIANTS, JobModel, NO_TWO_OWNERS};
+use crate::jobs::JobEffect;
 use crate::state::JobFact;
 
 /// A safeguard that the model can disable.

@@ -6,7 +6,8 @@ use gantry_model::jobs::steps::StepId;
 use stateright::Property;
 
 use super::guards::Guard;
-use super::{JobEffect, JobModel, ModelState, N_JOBS, id};
+use super::{JobModel, ModelState, N_JOBS, id};
+use crate::jobs::JobEffect;
 use crate::locking::LockEvent;
 use crate::state::JobFact;
 

@@ -1,0 +1,25 @@
+//! Decides which jobs the master submits without being asked: restarts, backups, snapshots and
+//! failovers.
+//!
+//! Each part reads the state and returns jobs. None changes the state, so a new master continues
+//! from the jobs of the previous one.
+
+pub(crate) mod backups;
+pub(crate) mod fencing;
+mod problems;
+mod reconnect;
+pub(crate) mod snapshots;
+pub(crate) mod watcher;
+
+pub use self::backups::{BackupEffects, BackupScheduler};
+pub use self::fencing::{
+    FENCING_SOURCE, Fencing, FencingEffect, LeaseTimers, MISSED_POLLS_MAX,
+    POLL_INTERVAL as FENCING_POLL_INTERVAL,
+};
+pub use self::problems::{TaskProblem, TaskSubject, TaskTrouble};
+pub use self::reconnect::ReconnectScheduler;
+pub use self::snapshots::{has_active_snapshot_schedule, next_expired_snapshot};
+pub use self::watcher::{ATTEMPTS_MAX, WATCHER_SOURCE, Watcher, WatcherEffect, is_busy};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,155 @@
+//! Finds the scheduled tasks that have failed or are overdue.
+//!
+//! A task is only reported while a schedule covers it, because nothing would retry it otherwise.
+
+use std::fmt;
+
+use gantry_model::config::backups::Repository;
+use gantry_model::names::{InstanceName, RepositoryName};
+use gantry_model::opcodes::OpCode;
+use gantry_model::schedule::{Schedule, ScheduleError};
+use gantry_model::tasks::{TaskFailure, TaskKind};
+use gantry_model::units::{Millis, Timestamp};
+
+use super::backups::drills::drilled_instances;
+use super::backups::{is_covered, unfinished_scheduled_jobs};
+use crate::state::ClusterState;
+
+/// How late a backup or a prune must be to be reported. A round on a large cluster takes all night,
+/// so a lower value would cause false alarms; a higher one would hide a round that is stuck.
+const BACKUP_OVERDUE_AFTER: Millis = Millis(12 * 3_600_000);
+
+/// The same for drills, which take longer because they run one at a time.
+const DRILL_OVERDUE_AFTER: Millis = Millis(48 * 3_600_000);
+
+/// A scheduled task that does not work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskProblem<'a> {
+    pub subject: TaskSubject<'a>,
+    pub trouble: TaskTrouble<'a>,
+}
+
+/// A scheduled task, with the objects that it works on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskSubject<'a> {
+    Backup(&'a InstanceName, &'a RepositoryName),
+    Drill(&'a InstanceName, &'a RepositoryName),
+    Prune(&'a RepositoryName),
+    Snapshot(&'a InstanceName),
+    SnapshotRemoval(&'a InstanceName),
+}
+
+/// What is wrong with a task. The text follows its name, and does not change as time passes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TaskTrouble<'a> {
+    Failed(&'a TaskFailure),
+    /// It was due at this time.
+    Overdue(Timestamp),
+    Unschedulable(ScheduleError),
+}
+
+impl fmt::Display for TaskTrouble<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed(TaskFailure { first_job, first_at, first_reason, .. }) => {
+                let since = first_at.to_utc_text();
+                write!(f, "has been failing since {since} (job {first_job}: {first_reason})")
+            }
+            Self::Overdue(due) => {
+                write!(f, "was due at {} and has not finished", due.to_utc_text())
+            }
+            Self::Unschedulable(error) => write!(f, "cannot run: {error}"),
+        }
+    }
+}
+
+/// Unlike with `has_passed`, a due time in the far future is normal.
+pub(super) fn is_late(due: Timestamp, grace: Millis, now: Timestamp) -> bool {
+    due <= now && due.has_passed(grace, now)
+}
+
+impl ClusterState {
+    /// Returns the problems of scheduled backups, drills, prunes and snapshots.
+    #[must_use]
+    pub fn task_problems(&self, now: Timestamp) -> Vec<TaskProblem<'_>> {
+        let mut problems = self.snapshot_schedule_problems(now);
+        for repository in self.repositories.values() {
+            if let Some(schedule) = &repository.schedule {
+                problems.extend(self.backup_problems(repository, schedule, now));
+                problems.extend(self.prune_problem(&repository.name, now));
+            }
+            if let Some(schedule) = &repository.drills.schedule {
+                problems.extend(self.drill_problems(repository, schedule, now));
+            }
+        }
+        problems
+    }
+
+    fn backup_problems<'a>(
+        &'a self,
+        repository: &'a Repository,
+        schedule: &Schedule,
+        now: Timestamp,
+    ) -> Vec<TaskProblem<'a>> {
+        // A schedule that cannot be evaluated has a finding of its own.
+        let late_round_after = |at| {
+            let due = schedule.next_after(at, &repository.time_zone).ok();
+            due.filter(|due| is_late(*due, BACKUP_OVERDUE_AFTER, now))
+        };
+        let is_round_late = late_round_after(repository.done_until).is_some();
+        let mut problems = Vec::new();
+        for instance in self.instances.values().filter(|instance| is_covered(instance, repository))
+        {
+            let subject = TaskSubject::Backup(&instance.name, &repository.name);
+            let record = self.task_record(instance.uuid, TaskKind::Backup, Some(&repository.name));
+            let since = record.last_success.unwrap_or(instance.ctime).max(repository.done_until);
+            if let Some(failure) = &record.failure {
+                problems.push(TaskProblem { subject, trouble: TaskTrouble::Failed(failure) });
+            } else if is_round_late && let Some(due) = late_round_after(since) {
+                problems.push(TaskProblem { subject, trouble: TaskTrouble::Overdue(due) });
+            }
+        }
+        problems
+    }
+
+    fn prune_problem<'a>(
+        &'a self,
+        name: &'a RepositoryName,
+        now: Timestamp,
+    ) -> Option<TaskProblem<'a>> {
+        let subject = TaskSubject::Prune(name);
+        if let Some(failure) =
+            self.repository_tasks.get(name).and_then(|tasks| tasks.prune.failure.as_ref())
+        {
+            return Some(TaskProblem { subject, trouble: TaskTrouble::Failed(failure) });
+        }
+        let (job, _) = unfinished_scheduled_jobs(self).find(|(job, op)| {
+            matches!(op, OpCode::BackupPrune(op) if op.repository.as_ref() == Some(name))
+                && is_late(job.received, BACKUP_OVERDUE_AFTER, now)
+        })?;
+        Some(TaskProblem { subject, trouble: TaskTrouble::Overdue(job.received) })
+    }
+
+    fn drill_problems<'a>(
+        &'a self,
+        repository: &'a Repository,
+        schedule: &Schedule,
+        now: Timestamp,
+    ) -> Vec<TaskProblem<'a>> {
+        let round = schedule.next_after(repository.drills.done_until, &repository.time_zone);
+        let mut problems = Vec::new();
+        for (instance, record) in drilled_instances(self, repository) {
+            let is_overdue =
+                |due| is_late(due, DRILL_OVERDUE_AFTER, now) && record.last_success < Some(due);
+            let trouble = match (&record.failure, &round) {
+                (Some(failure), _) => TaskTrouble::Failed(failure),
+                (None, Err(error)) => TaskTrouble::Unschedulable(error.clone()),
+                (None, Ok(due)) if is_overdue(*due) => TaskTrouble::Overdue(*due),
+                (None, Ok(_)) => continue,
+            };
+            let subject = TaskSubject::Drill(&instance.name, &repository.name);
+            problems.push(TaskProblem { subject, trouble });
+        }
+        problems
+    }
+}

@@ -1,0 +1,6 @@
+//! Tests of the master's automatic jobs.
+
+mod backup_rounds;
+mod fencing;
+mod snapshot_schedule;
+mod watcher;

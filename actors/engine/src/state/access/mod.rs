@@ -1,0 +1,5 @@
+//! Who may do what: accounts, the quotas of projects, certificates and secrets.
+
+pub(super) mod accounts;
+pub(super) mod quotas;
+pub(super) mod trust;

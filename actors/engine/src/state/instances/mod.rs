@@ -1,0 +1,9 @@
+//! Instances and their disks: indexes, guest state changes, replicas and images.
+
+pub(super) mod detached;
+pub(super) mod grants;
+pub(super) mod images;
+pub(super) mod index;
+pub(super) mod replica_sets;
+pub(super) mod replication;
+pub(super) mod transitions;

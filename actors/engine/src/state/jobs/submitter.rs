@@ -1,0 +1,92 @@
+//! Job submitters and their queue limits.
+
+use std::collections::BTreeMap;
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::opcodes::{NewJob, OpRequest};
+
+use crate::automation::fencing::FENCING_SOURCE;
+use crate::automation::watcher::WATCHER_SOURCE;
+use crate::state::{ClusterState, UNFINISHED_JOBS_MAX};
+
+/// Extra queue slots for each class of submitter. Tenants, the watcher and fencing, in this order,
+/// each get this many more than the class before. The watcher may submit this many jobs at once.
+const RESERVED_JOBS: usize = crate::automation::watcher::STARTS_MAX;
+
+/// Who submitted a job, according to its reason trail. Only administrators and the gateway can
+/// write the trail.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Submitter {
+    /// The automatic failover.
+    Fencing,
+    /// The watcher, which restarts guests and reconnects replicas.
+    Watcher,
+    /// A user who may change the cluster. The name is empty for a program such as a schedule.
+    Administrator(String),
+    /// A user who may only operate instances.
+    Tenant(String),
+}
+
+impl Submitter {
+    /// Determines the submitter from a job's first opcode.
+    #[must_use]
+    pub fn from_first_op(first: Option<&OpRequest>) -> Self {
+        let trail = first.map_or(&[][..], |op| &op.common.reason);
+        let entry = |source| trail.iter().find(|entry| entry.source == source);
+        match entry(USER_SOURCE).map(|user| user.text.clone()) {
+            Some(user) if entry(TENANT_SOURCE).is_some() => Self::Tenant(user),
+            None if entry(FENCING_SOURCE).is_some() => Self::Fencing,
+            None if entry(WATCHER_SOURCE).is_some() => Self::Watcher,
+            user => Self::Administrator(user.unwrap_or_default()),
+        }
+    }
+
+    /// The queue length at which this submitter's jobs are rejected.
+    fn queue_limit(&self) -> usize {
+        UNFINISHED_JOBS_MAX
+            + match self {
+                Self::Administrator(_) => 0,
+                Self::Tenant(_) => RESERVED_JOBS,
+                Self::Watcher => 2 * RESERVED_JOBS,
+                Self::Fencing => 3 * RESERVED_JOBS,
+            }
+    }
+}
+
+impl ClusterState {
+    pub(in crate::state) fn check_queue_capacity(&self, jobs: &[NewJob]) -> Result<(), Fault> {
+        let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+        for job in jobs {
+            *counts.entry(Submitter::from_first_op(job.ops.first())).or_default() += 1;
+        }
+        for (submitter, n_new) in counts {
+            let n_unfinished = self.unfinished.len();
+            let limit = submitter.queue_limit();
+            if n_unfinished + jobs.len() > limit {
+                let text =
+                    format!("the queue is full: {n_unfinished} unfinished jobs, at most {limit}");
+                return Err(Fault::new(FaultCode::QueueFull, text));
+            }
+            let Submitter::Tenant(user) = &submitter else { continue };
+            let limit =
+                self.cluster.as_ref().map_or(0, |cluster| cluster.max_jobs_per_user as usize);
+            if n_unfinished + n_new > limit && self.n_unfinished_of(&submitter) + n_new > limit {
+                let text = format!(
+                    "user {user} may have at most {limit} unfinished jobs; wait for some, or \
+                     cancel them"
+                );
+                return Err(Fault::new(FaultCode::QueueFull, text));
+            }
+        }
+        Ok(())
+    }
+
+    fn n_unfinished_of(&self, submitter: &Submitter) -> usize {
+        let jobs = self.unfinished.iter().filter_map(|id| self.jobs.get(id));
+        jobs.filter(|job| {
+            Submitter::from_first_op(job.ops.first().map(|op| &op.input)) == *submitter
+        })
+        .count()
+    }
+}

@@ -1,0 +1,7 @@
+//! Nodes and their groups: Raft membership, fencing records and memory.
+
+pub(crate) mod fencing;
+pub(super) mod groups;
+pub(super) mod membership;
+pub mod memory;
+pub(super) mod pool;
