@@ -1,4 +1,4 @@
-# Alert rules for Gantry. docs/monitoring.md explains them, and alerts.test.yml has their tests.
+# Alert rules for Gantry. docs/monitoring-reference.md explains them, and alerts.test.yml has their tests.
 #
 # The names of the scrape jobs must start with "gantry". Give each cluster its own jobs. All gateways
 # of a cluster report the same values, so the rules drop the label "instance".

@@ -1,7 +1,7 @@
 //! Runs the conformance suite on real Xen, LXC and chroot. The lab's `conformance` scenarios run
 //! it, and name the guest's disk in `GANTRY_TEST_GUEST`.
 //!
-//! `docs/hypervisors.md` gives the reason for each group of cases that is left out.
+//! `docs/conformance.md` gives the reason for each group of cases that is left out.
 //!
 //! covers: H180 H195 H196
 

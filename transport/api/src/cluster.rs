@@ -41,7 +41,7 @@ pub struct Health {
 /// Something that is wrong with one object.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// Such as `ENODERPC`; docs/verify.md lists them.
+    /// Such as `ENODERPC`; docs/verify-codes.md lists them.
     pub code: String,
     pub severity: Severity,
     #[serde(rename = "type")]

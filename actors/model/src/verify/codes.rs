@@ -1,6 +1,6 @@
 //! Ganeti's error codes for `gnt-cluster verify`.
 //!
-//! `docs/verify.md` explains each code. Codes that cannot occur in Gantry are included, because
+//! `docs/verify-codes.md` explains each. Codes that cannot occur in Gantry are included, because
 //! scripts pass them to `--ignore-errors`.
 
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Tests what each command does to a guest in each state. `docs/instances.md` has the same rules.
+//! Tests what each command does to a guest in each state. `docs/guest-states.md` has the rules.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::opcodes::{InstanceMigrate, OpCode, RebootType};

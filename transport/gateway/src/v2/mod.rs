@@ -1,4 +1,4 @@
-//! The handlers of API version 2, Ganeti's remote API. `docs/api.md` lists the differences.
+//! The handlers of API version 2, Ganeti's remote API. See `docs/ganeti-differences.md`.
 
 pub(crate) mod adjust;
 pub(crate) mod cluster;

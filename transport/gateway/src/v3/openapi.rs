@@ -53,10 +53,12 @@ fn responses(schemas: &mut SchemaGenerator, route: &Route) -> Value {
             })
         }
         Content::Events => {
-            json!({ "200": content("See docs/api.md.", "text/event-stream", &text) })
+            json!({ "200": content("See docs/api-reference.md.", "text/event-stream", &text) })
         }
         Content::Text => json!({ "200": content("Done.", "text/plain", &text) }),
-        Content::WebSocket => json!({ "101": { "description": "A WebSocket; see docs/api.md." } }),
+        Content::WebSocket => {
+            json!({ "101": { "description": "A WebSocket; see docs/api-reference.md." } })
+        }
         Content::Redirect => json!({ "303": { "description": "For browsers." } }),
         Content::Empty => json!({ "204": { "description": "Done." } }),
     };
