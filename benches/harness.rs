@@ -72,7 +72,7 @@ pub struct Figure {
     pub peer: Option<(&'static str, f64)>,
     /// The median over all passes of our value divided by the peer's.
     pub ratio: Option<f64>,
-    /// The limit that the design sets.
+    /// The target of the measurement.
     pub budget: Option<Budget>,
     /// A benchmark's figures that have a size and the same label form a series, which is plotted.
     pub size: Option<ClusterSize>,

@@ -2,7 +2,7 @@
 //!
 //! A witness is elected if it alone has the newest committed entry, or if it asks for votes first.
 //! As the Raft leader it replicates the missing entries to a candidate. It never starts a master
-//! term, so no node treats it as the master (design.md 8).
+//! term, so no node treats it as the master (`docs/design/membership.md`).
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Benchmark of local `tell` and `ask` against plain actix, interleaved on one thread.
 //!
-//! It measures the ratios in design.md section 12. Only a release build gives meaningful numbers.
+//! Only a release build gives meaningful numbers.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use gantry_runtime::{Actor, Platform, Protocol, SpawnOptions, System, SystemConf
 use gantry_wire::{ActorPath, BootId, NodeId};
 use uuid::Uuid;
 
-/// The memory budget of an idle actor, from design.md, section 12.
+/// The memory budget of an idle actor.
 const IDLE_ACTOR_BYTES_MAX: usize = 1536;
 
 const N_ACTORS: usize = 50_000;

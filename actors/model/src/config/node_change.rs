@@ -144,7 +144,7 @@ impl Node {
     }
 
     /// Whether the node is an active witness: a voting Raft member that lets either of two
-    /// candidates continue alone, and hands over at once if it is elected (design.md 8).
+    /// candidates continue alone, and hands over at once if it is elected.
     #[must_use]
     pub fn is_witness(&self) -> bool {
         self.witness && self.role() == NodeRole::Regular

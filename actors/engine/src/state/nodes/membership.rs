@@ -1,4 +1,5 @@
-//! Decides which nodes are Raft members, and plans the next membership change (design.md 6).
+//! Decides which nodes are Raft members, and plans the next membership change.
+//! `docs/design/membership.md` explains the rules.
 //!
 //! The configuration says which nodes are master candidates; the Raft membership says which nodes
 //! replicate the log and which of them vote. The leader compares the two every second and makes one
