@@ -60,12 +60,12 @@ use serde_json::Value;
 
 pub use self::cluster::renew_crypto::check_can_replace_ca;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
+pub use self::instance::create::inheritance::untrusted::find_harmless_private;
 pub(crate) use self::node::check_addresses;
 pub use self::node::{check_join_options, check_readd};
 use self::planned::PlannedUnit;
 pub use self::projects::check_member_request;
 pub use self::steps::departures::choose_failover_targets;
-pub use self::steps::exports::untrusted::find_harmless_private;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
 
 /// The implementation of one opcode, like Ganeti's `LogicalUnit`.

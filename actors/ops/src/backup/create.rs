@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 
 use super::export::{check_readable, describe_stale_replicas, snapshot_pairs};
 use crate::repository::{RepositoryTask, find, locks_with_instance};
-use crate::steps::exports::config::{ExportOptions, build_config};
+use crate::steps::exports::ini::{ExportOptions, build_config};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_state};

@@ -27,7 +27,7 @@ use super::{ExportLocation, find_exports, remove_export_step};
 use crate::node::listing::{QueriedNodes, find_online};
 use crate::os::{HelperGuest, OsScripts, has_scripts};
 use crate::steps::disk_damage::{check_intact, check_not_reverting};
-use crate::steps::exports::{compression_level, config};
+use crate::steps::exports::{compression_level, ini};
 use crate::steps::growth::check_finished;
 use crate::steps::mirror::Replicas;
 use crate::steps::transfer::with_retries;
@@ -321,13 +321,12 @@ impl LogicalUnit for BackupExport {
         let (mut old_exports, mut warnings) = find_exports(state, facts, &instance.name)?;
         old_exports.retain(|(node, _)| *node != target.uuid);
         warnings.extend(private_params_warning(self, instance));
-        let contents =
-            config::ExportOptions { raw: self.raw, include_private: self.include_private };
+        let contents = ini::ExportOptions { raw: self.raw, include_private: self.include_private };
         let measured = disk_sizes::with_actual_sizes(facts, node, instance)?;
         Ok(Plan {
             uses_snapshots: keeps_running && should_use_snapshots(self, facts, instance, node)?,
             scripts: runs_script(self, instance).then(scripts).transpose()?,
-            config: config::build_config(contents, state, &measured, facts.now)?,
+            config: ini::build_config(contents, state, &measured, facts.now)?,
             sizes: measured.disks.iter().map(|disk| disk.size).collect(),
             compression: compression_level(&self.compress, state)?,
             stops_guest: report.is_some() && (self.shutdown || !runs),

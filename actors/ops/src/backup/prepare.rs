@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::export::check_readable;
 use crate::instance::check_serial;
-use crate::steps::exports::config::{ExportOptions, build_config};
+use crate::steps::exports::ini::{ExportOptions, build_config};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_input, wrong_state};

@@ -17,10 +17,10 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use super::export::check_writable;
+use crate::instance::create::inheritance::machine::read_identity;
 use crate::repository::{
     RepositoryTask, check_project_of_latest, find, locks_with_instance, parse_backup_id,
 };
-use crate::steps::exports::machine::read_identity;
 use crate::steps::machine::{next_generation, with_identity};
 use crate::steps::mirror::Replicas;
 use crate::steps::{disk_damage, guest};

@@ -23,12 +23,14 @@ use serde::{Deserialize, Serialize};
 use super::{Plan, disks, kept_locks, live, missing};
 use crate::instance::checks::addresses::AddressRules;
 use crate::instance::checks::nics::all_addresses_lock;
+use crate::instance::create::inheritance::machine::{
+    ImportedMachine, original_name, read_identity,
+};
 use crate::instance::settings::with_changes;
 use crate::node::listing::{QueriedNodes, find_online};
 use crate::repository::{RepositoryTask, parse_backup_id};
 use crate::steps::disk_sizes::reads_as_zeros;
-use crate::steps::exports::machine::{ImportedMachine, original_name, read_identity};
-use crate::steps::exports::{compression_level, config};
+use crate::steps::exports::{compression_level, ini};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::steps::transfer::with_retries;
@@ -308,7 +310,7 @@ pub(super) fn complete_opcode(
     }
     let (source, found) = find_export(op, state, facts)?;
     check_same_project(op, found)?;
-    let mut filled = config::complete_import(op, found, guest::cluster(state)?)?;
+    let mut filled = ini::complete_import(op, found, guest::cluster(state)?)?;
     missing::eject_media(state, facts, op, &mut filled)?;
     super::check_values(&filled.op)?;
     filled.warnings.extend(replace_used_addresses(op, &mut filled.op.nics, state)?);

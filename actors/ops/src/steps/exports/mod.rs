@@ -1,8 +1,6 @@
 //! Code shared by exports and imports: the `config.ini`, its checks, and compression.
 
-pub(crate) mod config;
-pub(crate) mod machine;
-pub(crate) mod untrusted;
+pub(crate) mod ini;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;

@@ -12,7 +12,7 @@ use gantry_model::opcodes::{DiskRequest, InstanceClone, InstanceCreate, IpChoice
 use gantry_model::params::RawHvParams;
 
 use crate::instance::create::{disks, mirrored};
-use crate::steps::exports::config::merge_nic;
+use crate::steps::exports::ini::merge_nic;
 use crate::steps::{firmware, guest};
 use crate::wrong_input;
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::config::CompletedImport;
+use crate::steps::exports::ini::CompletedImport;
 use crate::wrong_input;
 
 /// Ganeti's default for `kvm_pci_reservations`.
@@ -28,7 +28,7 @@ const GANETI_SCSI_SLOTS: [(Controller, PciAddress); 2] =
     [(Controller::Scsi, PciAddress::Slot(3)), (Controller::Balloon, PciAddress::Slot(4))];
 
 /// Adds the machine of an instance, whose effective parameters are `hvparams`.
-pub(super) fn add_machine(config: &mut ExportConfig, instance: &Instance, hvparams: &HvParams) {
+pub(crate) fn add_machine(config: &mut ExportConfig, instance: &Instance, hvparams: &HvParams) {
     let machine = instance.placed_machine(hvparams);
     config.set(MACHINE, "uuid", machine.identity.effective_uuid(instance.uuid));
     config.set(MACHINE, "cloud_init_id", machine.identity.effective_cloud_init_id(instance.uuid));
@@ -72,7 +72,7 @@ pub(crate) fn original_name<'a>(config: &'a ExportConfig, import: &'a CompletedI
 }
 
 /// Whether Ganeti has exported a kvm guest here. A converted OVF package names no source node.
-pub(super) fn is_ganeti_kvm_guest(config: &ExportConfig) -> bool {
+pub(crate) fn is_ganeti_kvm_guest(config: &ExportConfig) -> bool {
     config.get(EXPORT, "source").is_some()
         && config.get(INSTANCE, HYPERVISOR) == Some("kvm")
         && !config.sections.contains_key(MACHINE)

@@ -31,7 +31,8 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-use super::machine::{add_machine, is_ganeti_kvm_guest};
+use crate::instance::create::inheritance::machine::{add_machine, is_ganeti_kvm_guest};
+use crate::instance::create::inheritance::untrusted;
 use crate::steps::{firmware, guest};
 use crate::{format_names, wrong_input};
 
@@ -182,7 +183,7 @@ fn invalid_value(key: &str, value: &str) -> Fault {
 }
 
 /// Parses a value of the `instance` section like a string field of an opcode.
-pub(super) fn read_value<T: DeserializeOwned>(
+pub(crate) fn read_value<T: DeserializeOwned>(
     config: &ExportConfig,
     key: &str,
 ) -> Result<Option<T>, Fault> {
@@ -211,7 +212,7 @@ pub(crate) fn complete_import(
     let config = &if export.is_signed {
         config.clone()
     } else {
-        super::untrusted::confine(export, requested, cluster, &os)?
+        untrusted::confine(export, requested, cluster, &os)?
     };
     if op.mode == CreateMode::Restore && !export.is_signed {
         warnings.push(
@@ -237,7 +238,7 @@ pub(crate) fn complete_import(
     fill_os(&mut op, config, &cluster.settings.os.effective_parameters(&os, &Default::default()));
     fill_nics(&mut op, config, cluster, old_name == requested.instance_name)?;
     if !export.is_signed {
-        super::untrusted::check_routes(requested, &op.nics, cluster)?;
+        untrusted::check_routes(requested, &op.nics, cluster)?;
     }
     // The metadata NIC exposes the cluster's private defaults, so untrusted exports cannot add it.
     let is_trusted = op.instance_communication || export.is_signed;
@@ -528,7 +529,7 @@ fn fill_disks(
                 disk.ext_params.clone_from(&old.ext_params);
                 // The provider's scripts run as root, and may take any volume from a parameter.
                 if !export.is_signed && disk.ext_params.keys().any(|key| key != PROVIDER) {
-                    return Err(super::untrusted::provider_parameters_fault(index, disk));
+                    return Err(untrusted::provider_parameters_fault(index, disk));
                 }
             }
         }

@@ -14,15 +14,15 @@ use gantry_model::params::{
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::verify::HealthCheck;
 
-use crate::steps::exports::config::CompletedImport;
-use crate::steps::exports::machine::ImportedMachine;
+use crate::instance::create::inheritance::machine::ImportedMachine;
+use crate::steps::exports::ini::CompletedImport;
 use crate::steps::guest;
 
 const FLOPPY_PARAM: &str = "floppy_image_path";
 
 /// The queries whether the nodes that `queries` ask have the CDs and the floppy that a restore
 /// names by path.
-pub(super) fn medium_queries(
+pub(crate) fn medium_queries(
     restore: &InstanceCreate,
     queries: &[(NodeUuid, FactQuery)],
 ) -> Vec<(NodeUuid, FactQuery)> {
@@ -50,7 +50,7 @@ fn is_missing_on_a_node(facts: &Facts, path: &str) -> bool {
 }
 
 /// Empties the drives whose medium does not exist. `requested` is the opcode as it was submitted.
-pub(super) fn eject_media(
+pub(crate) fn eject_media(
     state: &ClusterState,
     facts: &Facts,
     requested: &InstanceCreate,
@@ -103,7 +103,7 @@ pub(super) fn eject_media(
 
 /// Leaves out the interfaces whose network or rule sets do not exist. Connecting them elsewhere, or
 /// without their rules, could expose the guest.
-pub(super) fn remove_interfaces(
+pub(crate) fn remove_interfaces(
     state: &ClusterState,
     requested: &InstanceCreate,
     import: &mut CompletedImport,

@@ -14,7 +14,7 @@ use gantry_model::params::{
     CDROM_PARAMS, CLUSTER_ONLY_PARAMS, DiskType, EMPTY_DRIVE, HvOverrides, HypervisorKind,
 };
 
-use super::config::read_value;
+use crate::steps::exports::ini::read_value;
 use crate::steps::os_parameters::OS_IMAGE;
 use crate::wrong_input;
 
@@ -84,7 +84,7 @@ fn affects_only_guest(name: &str, value: &str) -> bool {
 ///
 /// # Errors
 /// `WrongInput` if the export customizes values that affect the node, and `op` does not set them.
-pub(super) fn confine(
+pub(crate) fn confine(
     export: &FoundExport,
     op: &InstanceCreate,
     cluster: &Cluster,
@@ -117,7 +117,7 @@ pub(super) fn confine(
 
 /// Rejects a routed address that the operator did not give: the node would send its own packets for
 /// that address to the guest.
-pub(super) fn check_routes(
+pub(crate) fn check_routes(
     requested: &InstanceCreate,
     nics: &[NicRequest],
     cluster: &Cluster,
@@ -143,7 +143,7 @@ pub(super) fn check_routes(
 }
 
 /// Asks the operator to confirm the parameters that a disk had for its provider.
-pub(super) fn provider_parameters_fault(index: usize, disk: &DiskRequest) -> Fault {
+pub(crate) fn provider_parameters_fault(index: usize, disk: &DiskRequest) -> Fault {
     let pairs: String = disk
         .ext_params
         .iter()
