@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{Applied, ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
-use gantry_model::config::exports::FoundExport;
+use gantry_model::config::description::FoundBackup;
 use gantry_model::config::os::OsDefinition;
 use gantry_model::config::running::GuestSettings;
 use gantry_model::config::trust::{CaRecord, SealedSecret, TrustChange};
@@ -37,6 +37,9 @@ use uuid::Uuid;
 
 mod nodes;
 mod walk;
+
+use crate::samples::backups::backup_of;
+use crate::samples::exports;
 
 pub(super) use nodes::FakeNodes;
 use nodes::guest_report;
@@ -221,7 +224,7 @@ pub(crate) struct Fixture {
     /// The routes and ports of each node; by default it has none.
     pub(super) surveys: BTreeMap<NodeUuid, NetworkSurvey>,
     /// Replaces the backup that every repository has.
-    pub(super) backup: Option<Box<FoundExport>>,
+    pub(super) backup: Option<Box<FoundBackup>>,
 }
 
 impl Fixture {
@@ -460,8 +463,11 @@ impl Fixture {
             FactQuery::Export { path } => Fact::Export(self.nodes.export(node, path)),
             FactQuery::Catalog { .. } => Fact::Catalog(super::samples::backups::catalog()),
             FactQuery::PrunePreview { .. } => Fact::Backups(Vec::new()),
-            FactQuery::Backup { .. } | FactQuery::CrossClusterOffer { .. } => {
-                Fact::Export(self.backup.clone().or_else(super::samples::backups::stored_backup))
+            FactQuery::Backup { .. } => Fact::Backup(
+                self.backup.clone().unwrap_or_else(|| backup_of(&exports::with_running())),
+            ),
+            FactQuery::CrossClusterOffer { .. } => {
+                Fact::Export(exports::with_export().nodes.export(node_id(3), "web1"))
             }
             FactQuery::CallOutput { .. } => Fact::CallOutput { lines: Vec::new(), progress: None },
             FactQuery::Volumes => Fact::Volumes(Vec::new()),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
-use gantry_model::config::exports::ExportConfig;
+use gantry_model::config::description::StoredDescription;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::progress::Activity;
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::error::{BackupError, io_error};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};
 use crate::pending::Change;
-use crate::repository::{Entry, Header, OpenRepository, PruneMarker, StoredDisk, blob_name};
+use crate::repository::{BackupHeader, Entry, OpenRepository, PruneMarker, StoredDisk, blob_name};
 use crate::seal::BlobId;
 use crate::source::Source;
 use crate::step_size::StepSize;
@@ -84,7 +84,7 @@ impl BaseBackup {
             return Ok(Self { warning: Some(warning), rewrites_blobs: true, ..empty });
         }
         let with_map = |disk| repository.read_map(&disk).map(|map| (disk, map));
-        let header = repository.read::<Header>(&entry.name());
+        let header = repository.read::<BackupHeader>(&entry.name());
         match header.and_then(|header| header.disks.into_iter().map(with_map).collect()) {
             Ok(disks) => Ok(Self { id: Some(entry.id), disks, ..empty }),
             Err(error) if error.is_data_loss() => {
@@ -200,7 +200,7 @@ impl Chunker {
 pub struct CreateOperation {
     repository: OpenRepository,
     entry: Entry,
-    header: Header,
+    header: BackupHeader,
     pruning: PruneMarker,
     rewrites: bool,
     chunkers: VecDeque<Chunker>,
@@ -211,7 +211,7 @@ pub struct CreateOperation {
 }
 
 impl CreateOperation {
-    /// Prepares the backup. `config` describes the instance, with the disks in the same order.
+    /// Prepares the backup. `description` has the disks in the same order.
     ///
     /// # Errors
     /// [`BackupError::Io`] if a disk's size cannot be read. [`BackupError::Settings`] if a disk is
@@ -220,7 +220,7 @@ impl CreateOperation {
         repository: OpenRepository,
         mut base: BaseBackup,
         metadata: BackupMetadata,
-        config: ExportConfig,
+        description: StoredDescription,
         disks: Vec<DiskSource>,
     ) -> Result<Self, BackupError> {
         let BackupMetadata { uuid, instance, id, capture } = metadata;
@@ -251,10 +251,10 @@ impl CreateOperation {
         }
         Ok(Self {
             entry: repository.entry(uuid, &instance, id),
-            header: Header {
+            header: BackupHeader {
                 instance,
                 capture,
-                config,
+                description,
                 disks: vec![],
                 read_bytes: 0,
                 sent_bytes: 0,
@@ -343,7 +343,7 @@ impl CreateOperation {
             // If the marker cannot be removed, the next backup is also a full backup.
             let _removed = repository.store.remove(&self.entry.instance_damage_marker());
         }
-        let Header { read_bytes, sent_bytes, .. } = self.header;
+        let BackupHeader { read_bytes, sent_bytes, .. } = self.header;
         let [total, read, sent] = [self.total_bytes, read_bytes, sent_bytes].map(format_mib);
         Ok(format!("Backup {} is complete: read {read} of {total}, sent {sent}", self.entry.id))
     }

@@ -37,7 +37,7 @@ pub use nbd::NbdSource;
 pub use nbd_server::BackupNbdServer;
 pub use prune::PruneOperation;
 pub use reader::Reader;
-pub use repository::OpenRepository;
+pub use repository::{BackupHeader, FORMAT_VERSION, OpenRepository};
 pub use restore::RestoreOperation;
 pub use source::{FilePrefix, FileRanges, Source};
 pub use verify::VerifyOperation;

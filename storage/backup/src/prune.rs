@@ -13,7 +13,7 @@ use gantry_model::schedule::TimeZoneName;
 
 use crate::error::{BackupError, io_error};
 use crate::pending::Change;
-use crate::repository::{BACKUPS_DIR, Entry, Header, OpenRepository, PruneMarker, blob_name};
+use crate::repository::{BACKUPS_DIR, BackupHeader, Entry, OpenRepository, PruneMarker, blob_name};
 use crate::seal::BlobId;
 use crate::store::{blob_directories, map_in_parallel};
 use crate::verify::VerifyOperation;
@@ -315,7 +315,7 @@ impl PruneOperation {
     }
 
     fn mark_blobs(&mut self, entry: &Entry) -> Result<(), BackupError> {
-        for disk in self.repository.read::<Header>(&entry.name())?.disks {
+        for disk in self.repository.read::<BackupHeader>(&entry.name())?.disks {
             self.used.extend(
                 self.repository.read_map(&disk)?.blobs.iter().chain(&disk.map).map(id_prefix),
             );

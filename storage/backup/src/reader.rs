@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use gantry_model::config::FirmwareDisk;
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 
@@ -36,10 +35,11 @@ impl Reader {
         id: Option<BackupId>,
     ) -> Result<Self, BackupError> {
         let (id, header) = repository.read_header(name, id)?;
+        // Files can be extracted even if the description is too new.
+        let described = header.description.read().map(|read| read.disks).unwrap_or_default();
         let mut disks = Vec::new();
         for (index, disk) in header.disks.iter().enumerate() {
-            let name = header.config.get("instance", &format!("disk{index}_name"));
-            if FirmwareDisk::from_name(name).is_none() {
+            if !described.get(index).is_some_and(|disk| disk.request.is_firmware()) {
                 disks.push((disk.bytes, repository.read_map(disk)?));
             }
         }

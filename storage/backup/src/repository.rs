@@ -1,13 +1,13 @@
 //! An open repository: its headers, maps and blobs.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{
     ACCESS_KEY, BackupId, BackupInfo, CATALOG_ROWS_MAX, KEY, NODE_KEY, Repository,
     RepositoryLocation, SECRET_KEY,
 };
-use gantry_model::config::exports::{ExportConfig, FoundExport};
+use gantry_model::config::description::{FoundBackup, StoredDescription};
 use gantry_model::config::repository_key::RepositoryKey;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
@@ -28,25 +28,27 @@ use crate::store::{BufferPool, Store, map_in_parallel};
 type RepositoryResult<T = ()> = Result<T, BackupError>;
 
 /// The version of `docs/repository-format.md`.
-const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 1;
 
 const KEYRING: &str = "repository";
 const KEYRING_COPY: &str = "repository-copy";
 const PRUNE_MARKER: &str = "pruning";
 pub(crate) const BACKUPS_DIR: &str = "backups";
 
-/// The description of one backup, stored as JSON.
+/// The header of one backup, stored as JSON.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Header {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct BackupHeader {
     pub(crate) instance: InstanceName,
     pub(crate) capture: CaptureMode,
-    pub(crate) config: ExportConfig,
+    pub(crate) description: StoredDescription,
     pub(crate) disks: Vec<StoredDisk>,
     pub(crate) read_bytes: u64,
     pub(crate) sent_bytes: u64,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct StoredDisk {
     pub(crate) uuid: DiskUuid,
     /// The size that the guest saw. The storage may have rounded it up.
@@ -369,7 +371,7 @@ impl OpenRepository {
     /// The blobs with the data of a backup.
     pub(crate) fn read_blob_ids(&self, entry: &Entry) -> RepositoryResult<HashSet<BlobId>> {
         let mut blobs = HashSet::new();
-        for disk in self.read::<Header>(&entry.name())?.disks {
+        for disk in self.read::<BackupHeader>(&entry.name())?.disks {
             blobs.extend(self.read_map(&disk)?.blobs);
         }
         Ok(blobs)
@@ -390,7 +392,7 @@ impl OpenRepository {
         &self,
         name: &InstanceName,
         id: Option<BackupId>,
-    ) -> RepositoryResult<(BackupId, Header)> {
+    ) -> RepositoryResult<(BackupId, BackupHeader)> {
         let entry = self.select_entries(Some(name), id)?.pop();
         let entry = entry.ok_or_else(|| BackupError::NoBackup(name.to_string()))?;
         Ok((entry.id, self.read(&entry.name())?))
@@ -440,8 +442,7 @@ impl OpenRepository {
         Ok(self.list_entries(Some(instance))?.iter().any(|entry| entry.id == id))
     }
 
-    /// Describes backup `id`, or the latest backup, as an export of whole disks. The export's stamp
-    /// is the backup id, and its dumps are named after the disks' UUIDs.
+    /// Finds backup `id`, or the latest backup.
     ///
     /// # Errors
     /// [`BackupError::NoBackup`] if there is none. [`BackupError::Io`], [`BackupError::Missing`] or
@@ -450,24 +451,10 @@ impl OpenRepository {
         &self,
         instance: &InstanceName,
         id: Option<BackupId>,
-    ) -> RepositoryResult<FoundExport> {
-        let (id, Header { mut config, disks, .. }) = self.read_header(instance, id)?;
-        let mut dump_bytes = BTreeMap::new();
-        for (index, disk) in disks.iter().enumerate() {
-            let key = format!("disk{index}_size");
-            let configured = config.get("instance", &key).and_then(|text| text.parse().ok());
-            let size = MiB(disk.bytes.div_ceil(1 << 20).max(configured.unwrap_or_default()));
-            config.set("instance", key, size.0);
-            dump_bytes.insert(disk.uuid.to_string(), size.bytes());
-        }
-        Ok(FoundExport {
-            path: id.to_string(),
-            stamp: id.0,
-            dump_bytes,
-            config,
-            is_signed: false,
-            harmless_private: Vec::new(),
-        })
+    ) -> RepositoryResult<FoundBackup> {
+        let (id, BackupHeader { description, disks, .. }) = self.read_header(instance, id)?;
+        let disk_sizes = disks.iter().map(|disk| MiB(disk.bytes.div_ceil(1 << 20))).collect();
+        Ok(FoundBackup { id, description, disk_sizes, is_signed: false, harmless_private: vec![] })
     }
 
     /// Lists all backups of `instance`, or without one the latest backup of each instance.
@@ -490,11 +477,13 @@ impl OpenRepository {
             let mut info = BackupInfo::unreadable(entry.id, instance.cloned(), n_backups as u32);
             info.series = entry.series;
             info.is_protected = self.is_protected(entry)?;
-            match self.read::<Header>(&entry.name()) {
+            match self.read::<BackupHeader>(&entry.name()) {
                 Ok(header) => {
                     info.instance = Some(header.instance);
-                    info.instance_uuid = header.config.instance_uuid();
-                    info.project = header.config.project();
+                    if let Ok(description) = header.description.read() {
+                        info.instance_uuid = description.uuid;
+                        info.project = description.settings.project;
+                    }
                     info.capture = Some(header.capture);
                     info.is_damaged = self.is_damaged(entry)?;
                     info.disk_bytes = header.disks.iter().map(|disk| disk.bytes).sum();

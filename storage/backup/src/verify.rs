@@ -10,7 +10,7 @@ use gantry_model::tasks::{DAMAGED_BACKUPS_MAX, DamagedBackup};
 use gantry_model::units::Timestamp;
 
 use crate::error::{BackupError, io_error};
-use crate::repository::{Entry, Header, OpenRepository};
+use crate::repository::{BackupHeader, Entry, OpenRepository};
 use crate::seal::BlobId;
 use crate::store::map_in_parallel;
 use crate::{BackupOperation, Progress, format_mib};
@@ -88,7 +88,7 @@ impl VerifyOperation {
         self.current =
             CurrentBackup { label: format!("backup {}", entry.id), ..CurrentBackup::default() };
         self.current_entry = Some(entry.clone());
-        let header: Header = self.repository.read(&entry.name())?;
+        let header: BackupHeader = self.repository.read(&entry.name())?;
         self.current.label = format!("backup {} of instance {}", entry.id, header.instance);
         self.current.instance = Some(header.instance.clone());
         for disk in &header.disks {

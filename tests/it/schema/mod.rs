@@ -13,7 +13,9 @@ mod tests;
 
 use std::path::Path;
 
+use gantry_backup::{BackupHeader, FORMAT_VERSION};
 use gantry_engine::state::{ClusterState, Entry, HistoryRecord, STATE_LEVEL};
+use gantry_model::config::description::{DESCRIPTION_VERSION, InstanceDescription};
 use gantry_store::formats::{
     HISTORY_VERSION, LOG_VERSION, LogRecord, RaftReply, RaftRequest, SNAPSHOT_VERSION,
     SegmentHeader, SegmentSeal, SnapshotHeader, SnapshotItem, VoteRepr, WIRE_VERSION,
@@ -37,6 +39,8 @@ fn formats() -> Value {
         .with::<SegmentSeal>("history-seal", HISTORY_VERSION)
         .with::<RaftRequest>("raft-request", WIRE_VERSION)
         .with::<RaftReply>("raft-reply", WIRE_VERSION)
+        .with::<BackupHeader>("backup-header", FORMAT_VERSION)
+        .with::<InstanceDescription>("instance-description", DESCRIPTION_VERSION)
         .into_document()
 }
 

@@ -1,6 +1,6 @@
 //! Unseals secrets just before they are sent to a node. Unsealed values never enter the log.
 
-use gantry_model::config::backups::{ACCESS_KEY, BackupId, KEY, NODE_KEY, Repository, SECRET_KEY};
+use gantry_model::config::backups::{ACCESS_KEY, KEY, NODE_KEY, Repository, SECRET_KEY};
 use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
 use gantry_model::config::trust::TrustChange;
 use gantry_model::deltas::ConfigDelta;
@@ -108,7 +108,7 @@ pub(crate) async fn unseal_call(context: &MasterContext, call: &mut NodeCall) ->
     let NodeCall::NodeBackup(call) = call else { return Ok(()) };
     let key = unseal_for_node(context, &mut call.repository).await?;
     match &mut call.action {
-        BackupAction::Create(new) => key.sign(&mut new.config, &new.name, new.id),
+        BackupAction::Create(new) => key.sign(&mut new.description, &new.name, new.id),
         BackupAction::ChangeKey(new) => {
             let new_key = unseal_key(context, new).await?;
             if new_key.node_key() == key.node_key() {
@@ -174,21 +174,26 @@ pub(crate) async fn unseal_queries(
     Ok(opened)
 }
 
-/// Checks the signature of an export or backup that a node has found, and seals its parameters.
+/// Checks the signature of a backup that a node has found, and seals the private parameters of a
+/// backup or an export.
 pub(crate) async fn receive_fact(context: &MasterContext, query: &FactQuery, fact: &mut Fact) {
-    let Fact::Export(Some(found)) = fact else { return };
-    if found.config.private.is_sealed() {
+    let (private, harmless) = match (query, &mut *fact) {
+        (FactQuery::Backup { repository, instance, .. }, Fact::Backup(found)) => {
+            let key = unseal_key(context, &repository.key).await;
+            found.is_signed =
+                key.is_ok_and(|key| key.has_signed(&found.description, instance, found.id));
+            (&mut found.description.private, &mut found.harmless_private)
+        }
+        (_, Fact::Export(Some(found))) => (&mut found.config.private, &mut found.harmless_private),
+        _ => return,
+    };
+    if private.is_sealed() {
         // A sealed value could belong to another instance, and have been copied from the log.
         *fact = Fact::No { reason: "one of its private parameters is not a string".to_owned() };
         return;
     }
-    if let FactQuery::Backup { repository, instance, .. } = query {
-        let key = unseal_key(context, &repository.key).await;
-        found.is_signed =
-            key.is_ok_and(|key| key.has_signed(&found.config, instance, BackupId(found.stamp)));
-    }
-    found.harmless_private = gantry_ops::find_harmless_private(&found.config);
-    if let Err(fault) = seal_private(context, &mut found.config.private).await {
+    *harmless = gantry_ops::find_harmless_private(private);
+    if let Err(fault) = seal_private(context, private).await {
         *fact = Fact::No { reason: fault.one_line() };
     }
 }

@@ -1,4 +1,4 @@
-//! Parses and writes the `config.ini` of an export. The logical units interpret its keys.
+//! Parses and writes the `config.ini` of an export. The logical units convert it to a description.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -65,7 +65,7 @@ fn is_verbatim(section: &str) -> bool {
 /// Keys and their values.
 pub type Section = BTreeMap<String, String>;
 
-/// The description of an exported instance.
+/// The sections of a `config.ini`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ExportConfig {
@@ -84,9 +84,6 @@ pub struct FoundExport {
     pub stamp: u64,
     /// The length of each readable dump, by name.
     pub dump_bytes: BTreeMap<String, u64>,
-    /// Whether a master has signed `config`. Only the master sets this; nodes are not trusted.
-    #[serde(skip)]
-    pub is_signed: bool,
     /// The private parameters whose values cannot reach the node. The master sets this before it
     /// seals them.
     #[serde(skip)]

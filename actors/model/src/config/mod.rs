@@ -6,6 +6,7 @@ pub mod backups;
 pub mod cloud_init;
 mod cluster;
 mod defaults;
+pub mod description;
 mod disk;
 pub mod disks;
 pub mod drills;

@@ -4,11 +4,8 @@
 //! cannot sign. `docs/repository-format.md` has the details.
 
 use crate::config::backups::BackupId;
-use crate::config::exports::ExportConfig;
-use crate::config::exports::section::{EXPORT, INSTANCE};
+use crate::config::description::StoredDescription;
 use crate::names::InstanceName;
-
-const SIGNATURE: &str = "signature";
 
 /// The operator's key for a repository: 32 random bytes.
 pub struct RepositoryKey([u8; 32]);
@@ -34,45 +31,38 @@ impl RepositoryKey {
     }
 
     /// Adds a signature to the description of an instance in this backup.
-    pub fn sign(&self, config: &mut ExportConfig, instance: &InstanceName, id: BackupId) {
-        let signature = self.signature(config, instance, id);
-        config.set(EXPORT, SIGNATURE, signature);
+    pub fn sign(&self, stored: &mut StoredDescription, instance: &InstanceName, id: BackupId) {
+        stored.signature = self.signature(stored, instance, id).to_string();
     }
 
-    /// Whether `config` carries this key's valid signature for the instance and backup.
+    /// Whether `stored` carries this key's valid signature for the instance and backup.
     #[must_use]
-    pub fn has_signed(&self, config: &ExportConfig, instance: &InstanceName, id: BackupId) -> bool {
-        let stored =
-            config.get(EXPORT, SIGNATURE).and_then(|text| blake3::Hash::from_hex(text).ok());
-        stored == Some(self.signature(config, instance, id))
+    pub fn has_signed(
+        &self,
+        stored: &StoredDescription,
+        name: &InstanceName,
+        id: BackupId,
+    ) -> bool {
+        blake3::Hash::from_hex(&stored.signature).ok() == Some(self.signature(stored, name, id))
     }
 
     fn signature(
         &self,
-        config: &ExportConfig,
-        instance: &InstanceName,
+        stored: &StoredDescription,
+        name: &InstanceName,
         id: BackupId,
     ) -> blake3::Hash {
         let mut mac =
             blake3::Hasher::new_keyed(&blake3::derive_key("gantry backup 1: signing key", &self.0));
-        let mut add = |texts: [&str; 3]| {
-            for text in texts {
-                mac.update(&(text.len() as u64).to_le_bytes()).update(text.as_bytes());
-            }
+        let mut add = |text: &str| {
+            mac.update(&(text.len() as u64).to_le_bytes()).update(text.as_bytes());
         };
-        add([instance.as_str(), &id.to_string(), &config.private.names().count().to_string()]);
-        for name in config.private.names() {
-            add(["", name, config.private.reveal(name).unwrap_or_default()]);
-        }
-        for (section, values) in &config.sections {
-            for (key, value) in values {
-                // Leave out the disk sizes: only the node knows how large the disks really are.
-                let is_size =
-                    section == INSTANCE && key.starts_with("disk") && key.ends_with("_size");
-                if !is_size && (section != EXPORT || key != SIGNATURE) {
-                    add([section, key, value]);
-                }
-            }
+        add(name.as_str());
+        add(&id.to_string());
+        add(&stored.json);
+        for parameter in stored.private.names() {
+            add(parameter);
+            add(stored.private.reveal(parameter).unwrap_or_default());
         }
         mac.finalize()
     }
@@ -86,13 +76,13 @@ mod tests {
     fn signature_is_bound_to_config_instance_backup_and_key() {
         let key: RepositoryKey = "5e".repeat(32).parse().expect("a key");
         let [web1, web2] = ["web1", "web2"].map(|name| name.parse().expect("a name"));
-        let mut config = ExportConfig::default();
+        let mut config = StoredDescription::default();
         key.sign(&mut config, &web1, BackupId(1));
         assert!(key.has_signed(&config, &web1, BackupId(1)));
         assert!(!key.has_signed(&config, &web2, BackupId(1)));
         assert!(!key.has_signed(&config, &web1, BackupId(2)));
 
-        config.set("hypervisor", "kvm_extra", "-S");
+        config.json = r#"{"hvparams":{"kvm_extra":"-S"}}"#.to_owned();
         assert!(!key.has_signed(&config, &web1, BackupId(1)));
         let node_key: RepositoryKey = key.node_key().parse().expect("a key");
         node_key.sign(&mut config, &web1, BackupId(1));

@@ -26,6 +26,11 @@ impl RawHvParams {
         self.0.insert(name, value);
     }
 
+    /// Keeps only the parameters for which `is_wanted` returns true.
+    pub fn retain(&mut self, mut is_wanted: impl FnMut(&str, ParamRef<'_>) -> bool) {
+        self.0.retain(|name, value| is_wanted(name, value.as_ref()));
+    }
+
     /// The names and values, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, ParamRef<'_>)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_ref()))

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::config::backups::{BackupId, BackupInfo, PruneSelection, Repository};
+use crate::config::description::FoundBackup;
 use crate::config::disks::DiskTemplate;
 use crate::config::exports::FoundExport;
 use crate::config::os::OsDefinition;
@@ -234,6 +235,7 @@ pub enum Fact {
     Exports(Vec<String>),
     /// The export, if there is one.
     Export(Option<Box<FoundExport>>),
+    Backup(Box<FoundBackup>),
     /// The backups, sorted by instance and time.
     Catalog(Vec<BackupInfo>),
     /// The ids of backups.
@@ -381,9 +383,9 @@ typed_queries! {
         = FactQuery::PrunePreview { repository: Box::new(repository.clone()), selection },
         Fact::Backups(ids) => ids;
     /// [`FactQuery::Backup`].
-    backup(repository: &Repository, instance: InstanceName, id: Option<BackupId>) -> FoundExport
+    backup(repository: &Repository, instance: InstanceName, id: Option<BackupId>) -> FoundBackup
         = FactQuery::Backup { repository: Box::new(repository.clone()), instance, id },
-        Fact::Export(Some(export)) => &**export;
+        Fact::Backup(backup) => &**backup;
     /// [`FactQuery::CrossClusterOffer`].
     cross_cluster_offer(handshake: &crate::params::PrivateParams) -> FoundExport
         = FactQuery::CrossClusterOffer { handshake: handshake.clone() },

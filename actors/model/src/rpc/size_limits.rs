@@ -342,6 +342,13 @@ impl Fact {
                     return Self::No { reason: "the export's config.ini is too large".into() };
                 }
             }
+            Self::Backup(backup) => {
+                if !gantry_wire::encode(backup)
+                    .is_ok_and(|bytes| bytes.len() <= 2 * CONFIG_BYTES_MAX)
+                {
+                    return Self::No { reason: "the backup's description is too large".into() };
+                }
+            }
             Self::Host { canonical_name, .. } => budget.fit_text(canonical_name),
             Self::DelaySocket { path } => budget.fit_text(path),
             Self::Hooks(scripts) => {

@@ -232,8 +232,8 @@ pub(crate) async fn begin(
         }
     }
     let metadata = BackupMetadata { uuid: new.instance, instance: new.name.clone(), id, capture };
-    let config = new.config.clone();
-    let create = move || CreateOperation::new(repository, base, metadata, config, sources);
+    let description = new.description.clone();
+    let create = move || CreateOperation::new(repository, base, metadata, description, sources);
     Ok(Some(Box::new(backup::run_repository_io(env, create).await?)))
 }
 

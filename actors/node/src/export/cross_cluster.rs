@@ -136,14 +136,7 @@ async fn fetch_description(handshake: &PrivateParams) -> Result<FoundExport, Fai
     };
     let dump_bytes = config.dumps().filter_map(with_bytes).collect();
     let path = handshake.reveal("address").unwrap_or_default().to_owned();
-    Ok(FoundExport {
-        path,
-        stamp: 0,
-        dump_bytes,
-        config,
-        is_signed: false,
-        harmless_private: Vec::new(),
-    })
+    Ok(FoundExport { path, stamp: 0, dump_bytes, config, harmless_private: Vec::new() })
 }
 
 /// Fetches the description of the offered instance from the source cluster.

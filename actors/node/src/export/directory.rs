@@ -110,7 +110,6 @@ impl Exports {
             stamp: file_stamp(&metadata),
             dump_bytes,
             config,
-            is_signed: false,
             harmless_private: Vec::new(),
         }))
     }

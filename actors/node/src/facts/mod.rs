@@ -182,7 +182,7 @@ async fn answer_query(sources: &FactSources, query: FactQuery, known_guests: Kno
             let instance = instance.clone();
             let id = *id;
             let find = move |repository: OpenRepository| {
-                Ok(Fact::Export(Some(Box::new(repository.find(&instance, id)?))))
+                Ok(Fact::Backup(Box::new(repository.find(&instance, id)?)))
             };
             Ok(query_repository(env, repository, find).await)
         }

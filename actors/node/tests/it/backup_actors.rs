@@ -37,7 +37,7 @@ fn create(fixture: &Fixture, id: u64) -> BackupAction {
         id: BackupId(id),
         instance: WEB1,
         name: spec(1).name,
-        config: Default::default(),
+        description: Default::default(),
         disks: vec![(disk.uuid, disk)],
         reads: BackupSource::Disks,
         has_padding: false,

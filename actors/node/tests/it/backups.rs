@@ -31,7 +31,7 @@ fn a_restore_does_not_resume_a_lost_jobs_restore() {
             id: BackupId(1),
             instance: WEB1,
             name: "web1".parse().expect("a name"),
-            config: Default::default(),
+            description: Default::default(),
             disks: vec![(disk.uuid, disk.clone())],
             reads: BackupSource::Disks,
             has_padding: false,

@@ -3,8 +3,9 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
+use gantry_model::config::description::StoredDescription;
 use gantry_model::config::{Instance, Node, Volume};
-use gantry_model::errors::Fault;
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::RepositoryName;
@@ -17,7 +18,7 @@ use sha2::{Digest, Sha256};
 
 use super::export::{check_readable, describe_stale_replicas, snapshot_pairs};
 use crate::repository::{RepositoryTask, find, locks_with_instance};
-use crate::steps::exports::ini::{ExportOptions, build_config};
+use crate::steps::description::describe_with_defaults;
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_state};
@@ -100,12 +101,15 @@ impl LogicalUnit for BackupCreate {
             }
             _ => (BackupSource::Disks, instance.volumes(node.uuid)),
         };
-        let contents = ExportOptions { raw: true, include_private: true };
+        let description = StoredDescription::new(describe_with_defaults(state, instance)?)
+            .map_err(|error| {
+                Fault::from_error(FaultCode::InternalError, "describe the instance", &error)
+            })?;
         let new = NewBackup {
             id,
             instance: instance.uuid,
             name: instance.name.clone(),
-            config: build_config(contents, state, instance, facts.now)?,
+            description,
             disks: instance.disks.iter().map(|disk| disk.uuid).zip(sources).collect(),
             reads: source,
             has_padding: source == BackupSource::Snapshots

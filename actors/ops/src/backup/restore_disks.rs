@@ -4,8 +4,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::backups::BackupId;
-use gantry_model::config::exports::FoundExport;
+use gantry_model::config::description::{DiskDescription, FoundBackup, InstanceDescription};
 use gantry_model::config::machine::Identity;
 use gantry_model::config::{AdminState, Disk, DiskDamage, FirmwareDisk, Instance, Volume};
 use gantry_model::errors::Fault;
@@ -17,9 +16,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
 use super::export::check_writable;
-use crate::instance::create::inheritance::machine::read_identity;
 use crate::repository::{
     RepositoryTask, check_project_of_latest, find, locks_with_instance, parse_backup_id,
+    read_description,
 };
 use crate::steps::machine::{next_generation, with_identity};
 use crate::steps::mirror::Replicas;
@@ -29,7 +28,7 @@ use crate::{LogicalUnit, require_answer, wrong_input, wrong_state};
 fn backup_query(
     op: &BackupRestoreDisks,
     state: &ClusterState,
-) -> Result<TypedQuery<FoundExport>, Fault> {
+) -> Result<TypedQuery<FoundBackup>, Fault> {
     let source = op.source.as_ref().unwrap_or(&op.instance_name).clone();
     let repository = find(state, op.repository.as_ref())?;
     Ok(TypedQuery::backup(repository, source, parse_backup_id(op.backup.as_ref())?))
@@ -39,15 +38,19 @@ fn backup_query(
 fn match_disks(
     op: &BackupRestoreDisks,
     instance: &Instance,
-    backup: &FoundExport,
+    backup: &InstanceDescription,
 ) -> Result<Vec<(Volume, String)>, Fault> {
     if let Some(source) = &op.source
         && op.backup.is_none()
     {
-        check_project_of_latest(backup, source.as_str(), instance.settings.project.as_ref())?;
+        check_project_of_latest(
+            &backup.settings,
+            source.as_str(),
+            instance.settings.project.as_ref(),
+        )?;
     }
     let n_disks = instance.disks.len();
-    let n_stored = backup.dump_bytes.len();
+    let n_stored = backup.disks.len();
     if op.disks.is_empty() && n_disks != n_stored {
         let text = format!("the instance has {n_disks} disk(s), and the backup {n_stored}");
         return Err(wrong_input(text + "; choose some with --disks"));
@@ -56,10 +59,8 @@ fn match_disks(
     {
         return Err(wrong_input(format!("disks: the instance or the backup has no disk {index}")));
     }
-    let origin = |index: usize| backup.config.get("instance", &format!("disk{index}_origin"));
-    let is_stored = |disk: &Disk| {
-        (0..n_stored).any(|index| origin(index) == Some(&disk.stable_id().to_string()))
-    };
+    let is_stored =
+        |disk: &Disk| backup.disks.iter().any(|old| old.stable_id == Some(disk.stable_id()));
     if op.source.is_none() && !instance.disks.iter().any(is_stored) {
         return Err(wrong_input(format!(
             "the backup was made of other disks, perhaps those of an earlier instance with this \
@@ -68,47 +69,43 @@ fn match_disks(
         )));
     }
     let selected = (0..)
-        .zip(&instance.disks)
+        .zip(instance.disks.iter().zip(&backup.disks))
         .filter(|(index, _)| op.disks.is_empty() || op.disks.contains(index));
-    let pair = |(index, disk): (u32, &Disk)| {
-        let value = |key: &str| backup.config.get("instance", &format!("disk{index}_{key}"));
-        let from = value("dump").unwrap_or_default();
+    let pair = |(index, (disk, old)): (u32, (&Disk, &DiskDescription))| {
+        let old_name = old.request.name.as_deref();
         // After disks were removed, an index may belong to another disk.
-        let is_other = |other: &&Disk| {
-            other.uuid != disk.uuid && value("origin") == Some(&other.stable_id().to_string())
-        };
+        let is_other =
+            |other: &&Disk| other.uuid != disk.uuid && old.stable_id == Some(other.stable_id());
         if let Some(other) = instance.disks.iter().find(is_other) {
             return Err(wrong_input(format!(
                 "disk {index} of the backup is now disk {}; restore it into a new instance",
                 other.index
             )));
         }
-        let disk_id = disk.uuid.to_string();
-        let bytes = backup.dump_bytes.get(from).copied();
-        let is_same = value("origin") == Some(&disk.stable_id().to_string());
+        let is_same = old.stable_id == Some(disk.stable_id());
         if !is_same && is_stored(disk) {
             return Err(wrong_input(format!(
                 "disk {index} had another index in the backup; restore it into a new instance"
             )));
         }
         // A disk never shrinks, but its storage may have rounded it up.
-        if let Some(bytes) = bytes.filter(|bytes| disk_id != from && *bytes > disk.size.bytes()) {
-            let text = format!("disk {index} has {} MiB in the backup", bytes >> 20);
+        if old.dump != disk.uuid.to_string() && old.request.size > disk.size {
+            let text = format!("disk {index} has {} MiB in the backup", old.request.size.0);
             return Err(wrong_input(text + "; grow it first"));
         }
-        if FirmwareDisk::from_name(value("name")) != disk.firmware() {
+        if FirmwareDisk::from_name(old_name) != disk.firmware() {
             return Err(wrong_input(format!("disk {index} has another purpose in the backup")));
         }
-        if !is_same && value("name") != disk.name.as_deref() {
+        if !is_same && old_name != disk.name.as_deref() {
             let [stored, current] =
-                [value("name"), disk.name.as_deref()].map(|name| name.unwrap_or("none"));
+                [old_name, disk.name.as_deref()].map(|name| name.unwrap_or("none"));
             return Err(wrong_input(format!(
                 "disk {index} has the name {current}, but the name {stored} in the backup; if it \
                  is the right one, rename it with `gnt-instance modify --disk \
                  {index}:modify,name={stored}`"
             )));
         }
-        Ok((instance.volume(disk, instance.primary), from.to_owned()))
+        Ok((instance.volume(disk, instance.primary), old.dump.clone()))
     };
     selected.map(pair).collect()
 }
@@ -118,17 +115,17 @@ fn match_disks(
 fn restored_identity(
     op: &BackupRestoreDisks,
     instance: &Instance,
-    backup: &FoundExport,
+    backup: &InstanceDescription,
     facts: &Facts,
-) -> Result<Identity, Fault> {
+) -> Identity {
     let mut identity = next_generation(instance, facts);
-    if let Some(stored) = read_identity(&backup.config)?
+    if let Some(stored) = backup.identity
         && stored.uuid == Some(identity.effective_uuid(instance.uuid))
         && (op.disks.is_empty() || op.disks.contains(&0))
     {
         identity.cloud_init_id = stored.cloud_init_id;
     }
-    Ok(identity)
+    identity
 }
 
 /// Everything that the steps of a restore need.
@@ -175,8 +172,9 @@ impl LogicalUnit for BackupRestoreDisks {
         guest::check_not_offline(instance)?;
         check_writable(instance)?;
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
-        let backup = require_answer(facts, node, &backup_query(self, state)?)?;
-        let id = BackupId(backup.stamp);
+        let found = require_answer(facts, node, &backup_query(self, state)?)?;
+        let id = found.id;
+        let backup = &read_description(found)?;
         let source = self.source.as_ref().unwrap_or(name);
         let pairs = match_disks(self, instance, backup)?;
         let disks = pairs.iter().map(|(_, from)| from.clone()).collect();
@@ -198,7 +196,7 @@ impl LogicalUnit for BackupRestoreDisks {
             (disk, RepositoryTask::new(node.uuid, work, repository, action, step_name, message))
         };
         let disks = pairs.into_iter().map(restore).collect();
-        let identity = restored_identity(self, instance, backup, facts)?;
+        let identity = restored_identity(self, instance, backup, facts);
         Ok(Plan { node: node.uuid, verify, disks, identity })
     }
 

@@ -3,10 +3,11 @@
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::rpc::calls::{NodeCall, NodeExport};
+use gantry_model::units::MiB;
 use serde_json::json;
 
 use crate::fixture::{Fixture, all_steps};
-use crate::samples::backups::with_repository;
+use crate::samples::backups::{backup_of, with_repository};
 use crate::samples::disks::with_drbd;
 use crate::samples::exports::{
     export, import, mark_and_offer, prepare, preview, remote_import, with_export, with_kvm,
@@ -244,4 +245,38 @@ fn a_scheduled_prune_runs_only_while_the_repository_has_a_schedule() {
         assert_eq!(!step_names(&fixture, &prune(true)).is_empty(), runs);
         assert!(!step_names(&fixture, &prune(false)).is_empty());
     }
+}
+
+/// The repository's only backup is that of `web1`, with one text of its description replaced.
+fn with_edited_backup(old: &str, new: &str) -> Fixture {
+    let mut backup = backup_of(&with_running());
+    assert!(backup.description.json.contains(old), "{}", backup.description.json);
+    backup.description.json = backup.description.json.replace(old, new);
+    Fixture { backup: Some(backup), ..with_repository(Fixture::new()) }
+}
+
+#[test]
+fn a_backup_with_a_newer_description_is_refused() {
+    let fixture = with_edited_backup(r#""version":1"#, r#""version":2"#);
+    let fault = fixture.check(&import(json!({ "mode": "restore" }))).expect_err("it is newer");
+    assert!(fault.one_line().contains("its description has version 2"), "{fault}");
+}
+
+#[test]
+fn a_forged_backup_cannot_choose_a_volume() {
+    let mut fixture = with_edited_backup(r#"{"size":"#, r#"{"adopt":"root","vg":"host","size":"#);
+    let names = step_names(&fixture, &import(json!({ "mode": "restore" })));
+    assert!(names.iter().all(|name| !name.contains("adopt")), "{names:?}");
+    fixture.run(import(json!({ "mode": "restore" })));
+    assert_ne!(fixture.instance().disks[0].location.pool(), "host");
+}
+
+#[test]
+fn a_restored_disk_is_as_large_as_the_guest_saw_it() {
+    let mut backup = backup_of(&with_running());
+    let rounded = MiB(with_running().instance().disks[0].size.0 + 4);
+    backup.disk_sizes = vec![rounded];
+    let mut fixture = Fixture { backup: Some(backup), ..with_repository(Fixture::new()) };
+    fixture.run(import(json!({ "mode": "restore" })));
+    assert_eq!(fixture.instance().disks[0].size, rounded);
 }

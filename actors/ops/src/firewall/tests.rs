@@ -237,13 +237,12 @@ fn an_import_loses_a_missing_rule_set_only_on_request() {
     assert_eq!(json!(fixture.instance().nics[0].firewall), json!({ "antispoof": "ip" }));
 }
 
-/// A restore reads these keys with the code of an import.
 #[test]
 fn a_backup_contains_the_firewall_settings() {
     let backup = op("BACKUP_CREATE", json!({ "instance_name": "web1" }));
     let plan = with_repository(with_disks()).check(&backup).expect("not refused");
-    let steps = json!(all_steps(&backup, &plan)).to_string();
-    assert!(steps.contains("nic0_antispoof") && steps.contains("nic0_firewall"), "{steps}");
+    let steps = json!(all_steps(&backup, &plan)).to_string().replace('\\', "");
+    assert!(steps.contains(r#""antispoof":"ip","firewall":"ssh""#), "{steps}");
 }
 
 #[test]

@@ -5,13 +5,13 @@ use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::{InstanceCreate, OpCode};
 use serde_json::json;
 
-use crate::fixture::{Fixture, all_steps, node_id};
-use crate::samples::backups::with_repository;
+use crate::fixture::{Fixture, all_steps};
+use crate::samples::backups::{backup_of, with_repository};
 use crate::samples::disks::clone_op;
 use crate::samples::exports::{export, import};
 use crate::samples::images::{install, with_image};
 use crate::samples::model::{modify, op};
-use crate::samples::{create, shutdown};
+use crate::samples::{create, remove, shutdown};
 use crate::steps::guest;
 
 const SEED: &str = "c2VlZA+/hunter2=";
@@ -79,9 +79,8 @@ fn an_export_has_the_seed_only_on_request() {
 #[test]
 fn a_restore_brings_the_seed_back() {
     for mut fixture in with_seed() {
-        // A backup has the same description as an export with its private parameters.
-        fixture.run(export(json!({ "remove_instance": true, "include_private": true })));
-        fixture.backup = fixture.nodes.export(node_id(3), "web1");
+        fixture.backup = Some(backup_of(&fixture));
+        fixture.run(remove());
         fixture.backup.as_mut().unwrap().is_signed = true;
         run_discreetly(&mut fixture, import(json!({ "mode": "restore", "start": true })));
         assert_eq!(seed_of(&fixture, "web1").as_deref(), Some(SEED));

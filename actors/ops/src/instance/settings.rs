@@ -5,13 +5,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use gantry_model::config::exports::{ExportConfig, section};
 use gantry_model::config::{DiskTemplate, Instance, InstanceSettings};
 use gantry_model::errors::Fault;
-use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::{HvParams, HypervisorKind};
 
-use crate::{format_names, wrong_input, wrong_state};
+use crate::{wrong_input, wrong_state};
 
 /// Fails with `WrongState` if the instance is protected. `attempt` follows the word "cannot".
 pub(crate) fn check_unprotected(instance: &Instance, attempt: &str) -> Result<(), Fault> {
@@ -37,7 +35,11 @@ pub(crate) fn with_changes(
 }
 
 /// Says why a setting that differs from its default cannot work on such an instance.
-fn find_obstacle(name: &str, template: DiskTemplate, hypervisor: HypervisorKind) -> Option<String> {
+pub(super) fn find_obstacle(
+    name: &str,
+    template: DiskTemplate,
+    hypervisor: HypervisorKind,
+) -> Option<String> {
     let takes_live_snapshots = matches!(hypervisor, HypervisorKind::Kvm | HypervisorKind::Fake);
     if name == "snapshot_schedule" && !template.has_snapshots() {
         Some(format!("disks of template {template} have no snapshots"))
@@ -80,31 +82,4 @@ pub(crate) fn check_disk_limits(instance: &Instance, hvparams: &HvParams) -> Res
         )));
     }
     Ok(())
-}
-
-/// Adds the settings of an export to an import opcode, whose own take precedence. Those that cannot
-/// work are left out, so that they do not prevent a restore. Returns lines for the job log.
-pub(crate) fn inherit(op: &mut InstanceCreate, config: &ExportConfig) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut inherited = Vec::new();
-    for (name, text) in config.section(section::SETTINGS) {
-        if op.settings.as_ref().is_some_and(|own| own.contains_key(name)) {
-            continue;
-        }
-        let problem = match InstanceSettings::default().set(name, text) {
-            // By now, or in this cluster, other people may have a project with that name.
-            Ok(()) if name == "project" => Some(format!("`--project {text}` sets it")),
-            Ok(()) => op.hypervisor.and_then(|kind| find_obstacle(name, op.disk_template, kind)),
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(problem) = problem {
-            lines.push(format!(" - WARNING: Setting {name:?} is left out: {problem}"));
-        } else {
-            op.settings.get_or_insert_default().insert(name.clone(), text.clone());
-            inherited.push(name);
-        }
-    }
-    let names = format_names(inherited);
-    lines.extend(names.map(|names| format!(" - INFO: These settings are kept: {names}")));
-    lines
 }

@@ -10,6 +10,7 @@ use gantry_model::rpc::facts::{Fact, NetworkSurvey};
 use serde_json::{Value, json};
 
 use crate::fixture::{Fixture, all_steps, node, node_id};
+use crate::samples::backups::backup_of;
 use crate::samples::backups::with_repository;
 use crate::samples::disks::clone_op;
 use crate::samples::exports::{export, import, with_kvm};
@@ -494,8 +495,8 @@ fn a_clone_gets_its_own_addresses_and_no_forward() {
 fn an_import_or_a_restore_returns_to_the_network_with_its_addresses() {
     for mode in ["import", "restore"] {
         let mut fixture = with_stopped_member();
+        fixture.backup = Some(backup_of(&fixture));
         run(&mut fixture, export(json!({ "remove_instance": true })));
-        fixture.backup = fixture.nodes.export(node_id(3), "web1");
         run(&mut fixture, import(json!({ "mode": mode })));
         assert_eq!(addresses(fixture.instance()), ["10.9.0.7", "fd00:9::2"], "{mode}");
         assert_eq!(fixture.instance().nics[0].firewall.antispoof, Some(AntiSpoof::Ip), "{mode}");

@@ -12,8 +12,9 @@ mod tests;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::InstanceSettings;
 use gantry_model::config::backups::{BackupId, Repository};
-use gantry_model::config::exports::FoundExport;
+use gantry_model::config::description::{FoundBackup, InstanceDescription};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -71,20 +72,33 @@ pub(crate) fn find_idle_schedules(
     idle
 }
 
+/// Returns the description of a backup's instance, with the sizes that its disks really had.
+pub(crate) fn read_description(backup: &FoundBackup) -> Result<InstanceDescription, Fault> {
+    let mut description = backup.description.read().map_err(|error| {
+        Fault::from_error(
+            FaultCode::WrongState,
+            format!("cannot read backup {}", backup.id),
+            &error,
+        )
+    })?;
+    for (disk, size) in description.disks.iter_mut().zip(&backup.disk_sizes) {
+        disk.request.size = disk.request.size.max(*size);
+    }
+    Ok(description)
+}
+
 /// Checks that the latest backup of `name` is from the project into which it is restored. A member
 /// of another one may have reused the name.
 pub(crate) fn check_project_of_latest(
-    backup: &FoundExport,
+    stored: &InstanceSettings,
     name: &str,
     project: Option<&ProjectName>,
 ) -> Result<(), Fault> {
     match project {
-        Some(project) if backup.config.project().as_ref() != Some(project) => {
-            Err(wrong_input(format!(
-                "the latest backup of {name} was not made in project {project}; choose one with \
+        Some(project) if stored.project.as_ref() != Some(project) => Err(wrong_input(format!(
+            "the latest backup of {name} was not made in project {project}; choose one with \
                  --backup from `gantry backup catalog -o +project {name}`"
-            )))
-        }
+        ))),
         _ => Ok(()),
     }
 }

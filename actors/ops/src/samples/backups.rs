@@ -2,15 +2,16 @@
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::backups::{BackupId, BackupInfo};
-use gantry_model::config::exports::FoundExport;
+use gantry_model::config::description::{FoundBackup, StoredDescription};
 use gantry_model::opcodes::OpCode;
 use serde_json::{Value, json};
 
 use super::Sample;
 use super::disks::{with_drbd, with_stopped};
-use super::exports::{import, with_export, with_kvm, with_running};
+use super::exports::{import, with_kvm, with_running};
 use super::model::op;
 use crate::fixture::Fixture;
+use crate::steps::description::describe_with_defaults;
 
 fn add_repository(overrides: Value) -> OpCode {
     let mut fields =
@@ -26,10 +27,16 @@ pub(crate) fn with_repository(mut fixture: Fixture) -> Fixture {
     fixture
 }
 
-/// The only backup in every repository. Its instance has two file-based disks.
-pub(crate) fn stored_backup() -> Option<Box<FoundExport>> {
-    let fixture = with_export();
-    fixture.state.nodes.keys().find_map(|node| fixture.nodes.export(*node, "web1"))
+/// An unsigned backup of `web1`.
+pub(crate) fn backup_of(fixture: &Fixture) -> Box<FoundBackup> {
+    let description = describe_with_defaults(&fixture.state, fixture.instance()).expect("valid");
+    Box::new(FoundBackup {
+        id: BackupId(1),
+        disk_sizes: Vec::new(),
+        is_signed: false,
+        harmless_private: crate::find_harmless_private(&description.osparams_private),
+        description: StoredDescription::new(description).expect("encodes"),
+    })
 }
 
 pub(crate) fn catalog() -> Vec<BackupInfo> {

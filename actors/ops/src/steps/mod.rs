@@ -6,6 +6,7 @@ pub(crate) mod activation;
 pub(crate) mod allocator;
 pub(crate) mod cdrom;
 pub(crate) mod departures;
+pub(crate) mod description;
 pub(crate) mod disk_damage;
 pub(crate) mod disk_sizes;
 pub(crate) mod evacuation;

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::config::backups::{BackupId, PruneSelection, Repository};
+use crate::config::description::StoredDescription;
 use crate::config::drills::BootSign;
-use crate::config::exports::ExportConfig;
 use crate::config::{CaptureMode, Volume};
 use crate::ids::{DiskUuid, InstanceUuid};
 use crate::names::InstanceName;
@@ -93,7 +93,7 @@ pub struct NewBackup {
     pub id: BackupId,
     pub instance: InstanceUuid,
     pub name: InstanceName,
-    pub config: ExportConfig,
+    pub description: StoredDescription,
     /// The id of each disk, and the volume to read: the disk or its snapshot.
     pub disks: Vec<(DiskUuid, Volume)>,
     pub reads: BackupSource,

@@ -72,7 +72,7 @@ impl NodeCall {
             }
             Self::NodeBackup(call) => {
                 if let BackupAction::Create(new) = &mut call.action {
-                    visit(&mut new.config.private);
+                    visit(&mut new.description.private);
                 }
             }
             Self::InstanceRunHelper(call) => visit_spec(&mut call.spec, visit),

@@ -1,4 +1,4 @@
-//! Creates an instance from an export, or from a backup, which is described in the same format.
+//! Creates an instance from an export, or from a backup.
 //!
 //! The nodes are first queried for the export. Its configuration completes the opcode, which is
 //! then checked and placed like any other creation.
@@ -6,26 +6,24 @@
 use gantry_engine::state::{ClusterState, NO_NETWORK};
 use gantry_model::config::InstanceSettings;
 use gantry_model::config::backups::{BackupId, Repository};
+use gantry_model::config::description::FoundBackup;
 use gantry_model::config::exports::{FoundExport, HANDSHAKE_KEYS};
 use gantry_model::config::os::OsScript;
-use gantry_model::config::{Address, Disk, Network, Node};
+use gantry_model::config::{Address, Disk, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
-use gantry_model::params::{HypervisorKind, PrivateParams};
+use gantry_model::opcodes::{CreateMode, InstanceCreate, NicRequest};
+use gantry_model::params::PrivateParams;
 use gantry_model::rpc::calls::{BackupAction, DumpDirection, InstanceDump, NodeExport};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, disks, kept_locks, live, missing};
-use crate::instance::checks::addresses::AddressRules;
+use super::inheritance::{self, InheritedMachine, Original, Relation};
+use super::{Plan, disks, kept_locks, live};
 use crate::instance::checks::nics::all_addresses_lock;
-use crate::instance::create::inheritance::machine::{
-    ImportedMachine, original_name, read_identity,
-};
 use crate::instance::settings::with_changes;
 use crate::node::listing::{QueriedNodes, find_online};
 use crate::repository::{RepositoryTask, parse_backup_id};
@@ -55,7 +53,7 @@ pub(super) struct Import {
     /// The instance's addresses outside of networks. The job has no locks for them, so it reserves
     /// them.
     pub(super) unmanaged_addresses: Vec<(NetworkUuid, Address)>,
-    pub(super) machine: ImportedMachine,
+    pub(super) machine: InheritedMachine,
     pub(super) warnings: Vec<String>,
 }
 
@@ -75,18 +73,18 @@ fn backup_source(
     Ok(Some((repository::find(state, op.repository.as_ref())?.clone(), instance)))
 }
 
-/// Returns the query for the master node that finds a backup or another cluster's offer, or `None`
-/// for a local export.
-fn master_query(
+fn backup_query(
     op: &InstanceCreate,
     state: &ClusterState,
-) -> Result<Option<TypedQuery<FoundExport>>, Fault> {
-    if op.mode == CreateMode::RemoteImport {
-        return Ok(Some(TypedQuery::cross_cluster_offer(&op.source_handshake)));
-    }
+) -> Result<Option<TypedQuery<FoundBackup>>, Fault> {
     let id = parse_backup_id(op.backup.as_ref())?;
     Ok(backup_source(op, state)?
         .map(|(repository, instance)| TypedQuery::backup(&repository, instance, id)))
+}
+
+fn offer_query(op: &InstanceCreate) -> Option<TypedQuery<FoundExport>> {
+    let is_remote = op.mode == CreateMode::RemoteImport;
+    is_remote.then(|| TypedQuery::cross_cluster_offer(&op.source_handshake))
 }
 
 fn imports_nics(op: &InstanceCreate) -> bool {
@@ -159,8 +157,9 @@ pub(super) fn queries(
     op: &InstanceCreate,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    if let Some(query) = master_query(op, state)? {
-        return Ok(vec![(crate::master(state)?.uuid, query.into())]);
+    let backup = backup_query(op, state)?.map(FactQuery::from);
+    if let Some(query) = backup.or(offer_query(op).map(FactQuery::from)) {
+        return Ok(vec![(crate::master(state)?.uuid, query)]);
     }
     Ok(QueriedNodes::select(op.src_node.as_slice(), state)?
         .queries(TypedQuery::export(path(op)).query()))
@@ -171,7 +170,7 @@ fn find_export<'a>(
     state: &'a ClusterState,
     facts: &'a Facts,
 ) -> Result<(&'a Node, &'a FoundExport), Fault> {
-    if let Some(query) = master_query(op, state)? {
+    if let Some(query) = offer_query(op) {
         let master = crate::master(state)?;
         return require_answer(facts, master, &query).map(|found| (master.as_ref(), found));
     }
@@ -202,15 +201,15 @@ fn find_export<'a>(
 }
 
 /// Members choose names freely, so what is found by name alone may be another project's.
-fn check_same_project(op: &InstanceCreate, found: &FoundExport) -> Result<(), Fault> {
+fn check_same_project(op: &InstanceCreate, stored: &InstanceSettings) -> Result<(), Fault> {
     let requested = with_changes(InstanceSettings::default(), op.settings.as_ref())?.project;
     let name = path(op);
     if op.mode == CreateMode::Restore && op.backup.is_none() {
-        return repository::check_project_of_latest(found, name, requested.as_ref());
+        return repository::check_project_of_latest(stored, name, requested.as_ref());
     }
     if op.mode == CreateMode::Import
         && op.src_path.is_none()
-        && let Some((requested, stored)) = requested.zip(found.config.project())
+        && let Some((requested, stored)) = requested.zip(stored.project.clone())
         && requested != stored
     {
         return Err(wrong_input(format!(
@@ -224,64 +223,6 @@ fn check_same_project(op: &InstanceCreate, found: &FoundExport) -> Result<(), Fa
 fn unmanaged_addresses(nic: &NicRequest) -> impl Iterator<Item = (NetworkUuid, Address)> {
     let is_unmanaged = nic.requested_network().is_none();
     nic.requested_addresses().filter(move |_| is_unmanaged).map(|ip| (NO_NETWORK, Address(ip)))
-}
-
-/// Whether the new instance could have the address, in whichever node group it is placed.
-fn is_available(op: &InstanceCreate, state: &ClusterState, network: &Network, ip: Address) -> bool {
-    let conflicts_check = op.conflicts_check;
-    state.groups.keys().filter_map(|group| state.defaults_in(*group)).all(|defaults| {
-        let rules = AddressRules { state, defaults, instance: None, conflicts_check };
-        rules.check_in_network(network, ip, &[]).is_ok()
-    })
-}
-
-/// Replaces the MAC and IP addresses of the export that are already in use. Returns lines for the
-/// job log.
-///
-/// A copy stays in the networks of its original, so it needs other addresses. An opcode that
-/// specifies any NIC is taken to ask for a copy. A restore also gets other IP addresses, because
-/// its networks may have changed since the backup.
-fn replace_used_addresses(
-    op: &InstanceCreate,
-    nics: &mut [NicRequest],
-    state: &ClusterState,
-) -> Result<Vec<String>, Fault> {
-    let mut lines = Vec::new();
-    for (index, nic) in nics.iter_mut().enumerate() {
-        let requested = op.nics.get(index).cloned().unwrap_or_default();
-        if let Some(mac) =
-            nic.mac.take_if(|mac| requested.mac.is_none() && state.macs.contains_key(mac))
-        {
-            if op.nics.is_empty() {
-                let text = format!(
-                    "MAC address {mac} already in use in cluster; to import a copy, add --net \
-                     0:mac=generate"
-                );
-                return Err(Fault::new(FaultCode::ResourceNotUnique, text));
-            }
-            lines.push(format!(
-                " - INFO: Interface {index} gets a new MAC address, because {mac} is in use"
-            ));
-        }
-        if op.nics.is_empty() && op.mode != CreateMode::Restore {
-            continue;
-        }
-        let network =
-            state.networks.values().find(|network| Some(&network.name) == nic.requested_network());
-        for (choice, requested) in [(&mut nic.ip, requested.ip), (&mut nic.ip6, requested.ip6)] {
-            if let Some(IpChoice::Address(ip)) = *choice
-                && requested.is_none()
-                && network.is_some_and(|network| !is_available(op, state, network, Address(ip)))
-            {
-                *choice = Some(IpChoice::Pool);
-                lines.push(format!(
-                    " - WARNING: Interface {index} gets another address of its network, because \
-                     {ip} is not available"
-                ));
-            }
-        }
-    }
-    Ok(lines)
 }
 
 /// Completes the opcode from the export. Returns that opcode, the instance's OS and the source of
@@ -308,49 +249,43 @@ pub(super) fn complete_opcode(
         };
         return Err(Fault::new(FaultCode::AlreadyExists, text));
     }
-    let (source, found) = find_export(op, state, facts)?;
-    check_same_project(op, found)?;
-    let mut filled = ini::complete_import(op, found, guest::cluster(state)?)?;
-    missing::eject_media(state, facts, op, &mut filled)?;
+    let (source, path, stamp, original) = if let Some(query) = backup_query(op, state)? {
+        let master = crate::master(state)?;
+        let found = require_answer(facts, master, &query)?;
+        let original = Original {
+            relation: Relation::Restore,
+            description: repository::read_description(found)?,
+            is_trusted: found.is_signed,
+            harmless_private: found.harmless_private.clone(),
+            export: Default::default(),
+            dump_bytes: None,
+        };
+        (master.as_ref(), found.id.to_string(), found.id.0, original)
+    } else {
+        let (node, found) = find_export(op, state, facts)?;
+        let (description, export) = ini::read(&found.config, op)?;
+        let original = Original {
+            relation: if op.mode == CreateMode::Import { Relation::Import } else { Relation::Move },
+            description,
+            is_trusted: false,
+            harmless_private: found.harmless_private.clone(),
+            export,
+            dump_bytes: Some(found.dump_bytes.clone()),
+        };
+        (node, found.path.clone(), found.stamp, original)
+    };
+    check_same_project(op, &original.description.settings)?;
+    let filled = inheritance::for_import(op, original, state, facts)?;
     super::check_values(&filled.op)?;
-    filled.warnings.extend(replace_used_addresses(op, &mut filled.op.nics, state)?);
-    let has_original = state.instance_names.keys().any(|name| name.as_str() == filled.old_name);
-    if op.mode == CreateMode::Restore
-        && has_original
-        && op.start
-        && !op.live
-        && !filled.op.nics.is_empty()
-    {
-        filled.op.start = false;
-        filled.warnings.push(format!(
-            " - WARNING: The copy stays stopped, because its guest may use the addresses of \
-             {}; `gnt-instance startup {}` starts it",
-            filled.old_name, op.instance_name
-        ));
-    }
-    let mut machine = ImportedMachine::read(state, &found.config, &filled)?;
-    // An import is planned, and its user can create the network first.
-    if op.mode == CreateMode::Restore {
-        missing::remove_interfaces(state, op, &mut filled, &mut machine);
-    }
-    filled.warnings.extend(machine.duplicate_warning(state));
-    let is_copy = !machine.keeps_identity() && read_identity(&found.config)?.is_some();
-    if is_copy && op.keep_identity.is_none() && filled.op.hypervisor == Some(HypervisorKind::Kvm) {
-        let original = original_name(&found.config, &filled).to_owned();
-        filled.warnings.push(format!(
-            " - INFO: As a copy of {original}, the machine gets a new identity; --identity keep \
-             prevents that"
-        ));
-    }
     let import = Import {
-        machine,
+        machine: filled.machine,
         source: source.clone(),
         backup: backup_source(op, state)?,
         is_live: op.live,
         handshake: (op.mode == CreateMode::RemoteImport).then(|| op.source_handshake.clone()),
-        path: found.path.clone(),
-        stamp: found.stamp,
-        old_name: filled.old_name,
+        path,
+        stamp,
+        old_name: filled.old_name.to_string(),
         dumps: filled.dumps,
         compression: compression_level(&op.compress, state)?,
         unmanaged_addresses: filled

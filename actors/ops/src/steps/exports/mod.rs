@@ -1,4 +1,4 @@
-//! Code shared by exports and imports: the `config.ini`, its checks, and compression.
+//! Code shared by exports and imports: the `config.ini`, and compression.
 
 pub(crate) mod ini;
 

@@ -11,8 +11,8 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::{DiskRequest, InstanceClone, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::RawHvParams;
 
+use crate::instance::create::inheritance::nics::merge_nic;
 use crate::instance::create::{disks, mirrored};
-use crate::steps::exports::ini::merge_nic;
 use crate::steps::{firmware, guest};
 use crate::wrong_input;
 

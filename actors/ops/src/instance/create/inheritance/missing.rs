@@ -14,8 +14,7 @@ use gantry_model::params::{
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::verify::HealthCheck;
 
-use crate::instance::create::inheritance::machine::ImportedMachine;
-use crate::steps::exports::ini::CompletedImport;
+use super::Inherited;
 use crate::steps::guest;
 
 const FLOPPY_PARAM: &str = "floppy_image_path";
@@ -50,11 +49,11 @@ fn is_missing_on_a_node(facts: &Facts, path: &str) -> bool {
 }
 
 /// Empties the drives whose medium does not exist. `requested` is the opcode as it was submitted.
-pub(crate) fn eject_media(
+pub(super) fn eject_media(
     state: &ClusterState,
     facts: &Facts,
     requested: &InstanceCreate,
-    import: &mut CompletedImport,
+    import: &mut Inherited,
 ) -> Result<(), Fault> {
     if import.op.hypervisor != Some(HypervisorKind::Kvm) {
         return Ok(());
@@ -103,11 +102,10 @@ pub(crate) fn eject_media(
 
 /// Leaves out the interfaces whose network or rule sets do not exist. Connecting them elsewhere, or
 /// without their rules, could expose the guest.
-pub(crate) fn remove_interfaces(
+pub(super) fn remove_interfaces(
     state: &ClusterState,
     requested: &InstanceCreate,
-    import: &mut CompletedImport,
-    machine: &mut ImportedMachine,
+    import: &mut Inherited,
 ) {
     for index in (0..import.op.nics.len()).rev() {
         let own = requested.nics.get(index).cloned().unwrap_or_default();
@@ -118,8 +116,7 @@ pub(crate) fn remove_interfaces(
             " - WARNING: Interface {index}{mac} is left out, because {missing}; `gnt-instance \
              modify --net add` adds one"
         ));
-        import.op.nics.remove(index);
-        machine.remove_nic(index);
+        import.remove_nic(index);
     }
 }
 

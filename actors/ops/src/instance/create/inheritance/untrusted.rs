@@ -4,17 +4,17 @@
 //! the node, such as a path, a program or a QEMU argument, must be the cluster's default or come
 //! from the operator.
 
-use gantry_model::config::exports::section::{HYPERVISOR, HYPERVISOR_DEFAULTS, OS};
-use gantry_model::config::exports::{ExportConfig, FoundExport};
+use gantry_model::config::description::InstanceDescription;
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::{Cluster, LinkKind, OrDefault};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{
     CDROM_PARAMS, CLUSTER_ONLY_PARAMS, DiskType, EMPTY_DRIVE, HvOverrides, HypervisorKind,
+    PrivateParams,
 };
 
-use crate::steps::exports::ini::read_value;
+use super::{Inherited, Original};
 use crate::steps::os_parameters::OS_IMAGE;
 use crate::wrong_input;
 
@@ -63,10 +63,10 @@ fn is_word_list(text: &str) -> bool {
     text.split(',').all(is_word)
 }
 
-/// Computes [`FoundExport::harmless_private`]: the private parameters whose values are plain words.
-pub fn find_harmless_private(config: &ExportConfig) -> Vec<String> {
-    let is_harmless = |name: &&str| config.private.reveal(name).is_some_and(is_word_list);
-    config.private.names().filter(is_harmless).map(str::to_owned).collect()
+/// Returns the names of the private parameters whose values are plain words.
+pub fn find_harmless_private(private: &PrivateParams) -> Vec<String> {
+    let is_harmless = |name: &&str| private.reveal(name).is_some_and(is_word_list);
+    private.names().filter(is_harmless).map(str::to_owned).collect()
 }
 
 fn affects_only_guest(name: &str, value: &str) -> bool {
@@ -79,23 +79,20 @@ fn affects_only_guest(name: &str, value: &str) -> bool {
         || (CDROM_PARAMS.contains(&name) && image_name_of(value).is_some_and(is_word))
 }
 
-/// Returns the export's configuration without the values that only the cluster may set. `os` is the
-/// instance's OS.
+/// Removes the values that only the cluster may set from the original's description.
 ///
 /// # Errors
-/// `WrongInput` if the export customizes values that affect the node, and `op` does not set them.
-pub(crate) fn confine(
-    export: &FoundExport,
+/// `WrongInput` if it customizes values that affect the node, and `op` does not set them.
+pub(super) fn confine(
+    original: &mut Original,
     op: &InstanceCreate,
     cluster: &Cluster,
-    os: &str,
-) -> Result<ExportConfig, Fault> {
-    let mut config = export.config.clone();
+) -> Result<(), Fault> {
+    let description = &mut original.description;
     let mut options = Vec::new();
-    let kind: Option<HypervisorKind> = read_value(&config, HYPERVISOR)?;
-    if let Some(kind) = kind.filter(|kind| op.hypervisor.is_none_or(|requested| requested == *kind))
-    {
-        let values = confine_hypervisor(&mut config, op, cluster, kind, os);
+    let is_used = |kind: &HypervisorKind| op.hypervisor.is_none_or(|requested| requested == *kind);
+    if let Some(kind) = description.hypervisor.filter(is_used) {
+        let values = confine_hypervisor(description, op, cluster, kind);
         let may_share_kernel =
             matches!(kind, HypervisorKind::Chroot | HypervisorKind::Lxc | HypervisorKind::External);
         if !values.is_empty() {
@@ -104,9 +101,9 @@ pub(crate) fn confine(
             options.push(format!("-H {kind}"));
         }
     }
-    options.extend(confine_os(&mut config, &export.harmless_private, op, cluster, os));
+    options.extend(confine_os(description, &original.harmless_private, op, cluster));
     if options.is_empty() {
-        return Ok(config);
+        return Ok(());
     }
     Err(wrong_input(format!(
         "the source has settings that reach the node, and only a signed backup may bring \
@@ -117,7 +114,7 @@ pub(crate) fn confine(
 
 /// Rejects a routed address that the operator did not give: the node would send its own packets for
 /// that address to the guest.
-pub(crate) fn check_routes(
+pub(super) fn check_routes(
     requested: &InstanceCreate,
     nics: &[NicRequest],
     cluster: &Cluster,
@@ -142,8 +139,25 @@ pub(crate) fn check_routes(
     Ok(())
 }
 
+/// The metadata NIC exposes the cluster's private defaults, so only the operator can add it.
+pub(super) fn remove_communication_nics(requested: &InstanceCreate, new: &mut Inherited) {
+    if requested.instance_communication
+        || requested.nics.iter().any(NicRequest::is_for_communication)
+    {
+        return;
+    }
+    while let Some(index) = new.op.nics.iter().position(NicRequest::is_for_communication) {
+        new.remove_nic(index);
+        new.warnings.push(
+            " - WARNING: The interface for the metadata service is left out; --communication yes \
+             keeps it"
+                .to_owned(),
+        );
+    }
+}
+
 /// Asks the operator to confirm the parameters that a disk had for its provider.
-pub(crate) fn provider_parameters_fault(index: usize, disk: &DiskRequest) -> Fault {
+pub(super) fn provider_parameters_fault(index: usize, disk: &DiskRequest) -> Fault {
     let pairs: String = disk
         .ext_params
         .iter()
@@ -160,17 +174,18 @@ pub(crate) fn provider_parameters_fault(index: usize, disk: &DiskRequest) -> Fau
 
 /// Removes untrusted values. Returns those that the operator must confirm, as `name=value`.
 fn confine_hypervisor(
-    config: &mut ExportConfig,
+    description: &mut InstanceDescription,
     op: &InstanceCreate,
     cluster: &Cluster,
     kind: HypervisorKind,
-    os: &str,
 ) -> Vec<String> {
-    let inherited = HvOverrides::none(kind).apply_to(&cluster.hypervisor_defaults(os));
+    let inherited = HvOverrides::none(kind).apply_to(&cluster.hypervisor_defaults(&description.os));
     let mut to_confirm = Vec::new();
-    for section in [HYPERVISOR_DEFAULTS, HYPERVISOR] {
-        let Some(values) = config.sections.get_mut(section) else { continue };
+    for (values, are_defaults) in
+        [(&mut description.default_hvparams, true), (&mut description.hvparams, false)]
+    {
         values.retain(|name, value| {
+            let value = &value.to_text();
             // An unknown parameter only causes a warning later.
             let Some(spec) = kind.specs().iter().find(|spec| spec.name == name) else {
                 return true;
@@ -180,8 +195,7 @@ fn confine_hypervisor(
             {
                 return true;
             }
-            let is_default = section == HYPERVISOR_DEFAULTS
-                || value == "None"
+            let is_default = are_defaults
                 || spec.default.to_text() == *value
                 || GANETI_DEFAULTS.contains(&(name, value))
                 || CLUSTER_ONLY_PARAMS.contains(&spec.name);
@@ -197,16 +211,14 @@ fn confine_hypervisor(
 /// Returns the command-line options with the OS parameters that the operator must confirm. OS
 /// scripts run as root, and take paths and mirrors from their parameters.
 fn confine_os(
-    config: &mut ExportConfig,
+    description: &mut InstanceDescription,
     harmless_private: &[String],
     op: &InstanceCreate,
     cluster: &Cluster,
-    os: &str,
 ) -> Vec<String> {
     // A reinstall would copy this file from the node into the guest.
-    if let Some(values) = config.sections.get_mut(OS) {
-        values.remove(OS_IMAGE);
-    }
+    description.osparams.remove(OS_IMAGE);
+    let os = &description.os;
     if os.is_empty() || image_name_of(os).is_some() {
         return Vec::new();
     }
@@ -220,12 +232,12 @@ fn confine_os(
             && !is_word_list(value)
             && inherited.get(name).is_none_or(|default| default != value)
     };
-    let public = config.section(OS).filter(|(name, value)| needs_operator(name, value));
+    let public = description.osparams.iter().filter(|(name, value)| needs_operator(name, value));
     let public: Vec<_> = public
         .map(|(name, value)| format!("{}={}", shell_quote(name), shell_quote(value)))
         .collect();
-    let private = config
-        .private
+    let private = description
+        .osparams_private
         .names()
         .filter(|name| !is_overridden(name) && !harmless_private.iter().any(|known| known == name));
     let private: Vec<_> = private.map(|name| format!("{}=...", shell_quote(name))).collect();
