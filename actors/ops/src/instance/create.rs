@@ -1,12 +1,15 @@
 //! OP_INSTANCE_CREATE: creates an instance, or imports or restores one.
 
 mod clone;
+#[path = "create/source/install.rs"]
 mod content;
 mod disks;
 mod drill;
 pub(crate) mod forthcoming;
+#[path = "create/source/export.rs"]
 mod import;
 pub(crate) mod inheritance;
+#[path = "create/source/backup/live.rs"]
 mod live;
 mod log_lines;
 mod mirrored;

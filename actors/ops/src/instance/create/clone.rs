@@ -3,7 +3,9 @@
 //! The source is turned into an `OP_INSTANCE_CREATE` without an installation, which is locked,
 //! placed and checked like any other. Its steps are extended by those that fill the disks.
 
+#[path = "source/clone.rs"]
 mod filling;
+#[path = "inheritance/clones.rs"]
 mod request;
 #[cfg(test)]
 mod tests;
