@@ -407,27 +407,4 @@ impl Instance {
         }
         machine
     }
-
-    /// Returns the machine for `copy`, a new instance with the disks and NICs of this one in the
-    /// same order. It has the addresses of this machine, the identity that `copy` was created with,
-    /// and new serial numbers.
-    #[must_use]
-    pub fn machine_for_copy(&self, copy: &Self) -> Machine {
-        let original = &self.machine.devices;
-        let mut devices = Devices::default();
-        for (old, new) in self.disks.iter().zip(&copy.disks) {
-            if let Some(device) = original.disks.get(&old.stable_id()) {
-                devices.disks.insert(new.stable_id(), device.clone());
-            }
-        }
-        for (old, new) in self.nics.iter().zip(&copy.nics) {
-            if let Some(device) = original.nics.get(&old.uuid) {
-                devices.nics.insert(new.uuid, *device);
-            }
-        }
-        if !self.machine.board.follows_ganeti {
-            devices.renew_serials();
-        }
-        Machine { identity: copy.machine.identity, board: self.machine.board.clone(), devices }
-    }
 }

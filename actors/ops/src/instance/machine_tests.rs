@@ -2,8 +2,8 @@
 
 use gantry_model::config::exports::ORIGINAL_NAME_KEY;
 use gantry_model::config::exports::section::{HYPERVISOR, MACHINE};
-use gantry_model::config::machine::{DeviceLabel, DiskDevice, Identity, Machine, PciAddress};
-use gantry_model::config::{DiskTemplate, GuestSpec, Instance};
+use gantry_model::config::machine::{DeviceLabel, DiskDevice, Identity, PciAddress};
+use gantry_model::config::{DiskTemplate, GuestSpec};
 use gantry_model::ids::RunEpoch;
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::{InstanceCreate, InstanceReinstall, NicRequest, OpCode};
@@ -276,11 +276,11 @@ fn restoring_a_disk_begins_a_new_generation() {
 
 #[test]
 fn a_copy_has_the_same_addresses_and_its_own_identity() {
-    let original = with_gaps().instance().clone();
-    let mut copy = Instance { machine: Machine::new(Uuid::nil()), ..original.clone() };
-    copy.disks[0].uuid.0 = Uuid::max();
-    let machine = original.machine_for_copy(&copy);
-    assert_eq!(machine.identity, Identity::new(Uuid::nil()));
+    let mut fixture = with_gaps();
+    run(&mut fixture, clone_op(json!({})));
+    let copy = fixture.state.find_instance("web2").expect("exists");
+    let machine = &copy.machine;
+    assert_eq!(machine.identity, Identity::new(machine.identity.generation.expect("it has one")));
     let disk = &machine.devices.disks[&copy.disks[0].uuid];
     assert_eq!(disk.attachment.pci, Some(PciAddress::Slot(13)));
     assert_eq!(disk.serial, Some(DeviceLabel::for_disk(copy.disks[0].uuid)));

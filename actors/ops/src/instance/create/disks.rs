@@ -1,23 +1,18 @@
-//! The disks of a new instance: their pools, the free space checks, and the adoption of existing
-//! volumes.
+//! The disks of a new instance: their arguments, their pools and the checks of free space.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{DiskKind, NewDisk, PROVIDER};
-use gantry_model::config::{
-    Cluster, Defaults, Disk, DiskLocation, DiskTemplate, Instance, Node, Volume,
-};
+use gantry_model::config::{Cluster, Defaults, Disk, DiskTemplate, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::params::is_normalized_abs_path;
-use gantry_model::rpc::calls::{DiskCreate, DiskRemove, DiskRename};
+use gantry_model::rpc::calls::{DiskCreate, DiskRemove};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
-use uuid::Uuid;
 
 use super::{DISK_SIZE_MAX, DISKS_MAX};
 use crate::steps::{guest, links};
@@ -110,7 +105,11 @@ pub(crate) fn check_directory(
     Ok(())
 }
 
-fn pool<'a>(op: &InstanceCreate, cluster: &'a Cluster, disk: &'a DiskRequest) -> &'a str {
+pub(super) fn pool<'a>(
+    op: &InstanceCreate,
+    cluster: &'a Cluster,
+    disk: &'a DiskRequest,
+) -> &'a str {
     match disk.vg.as_ref().or(disk.ext_params.get(PROVIDER)) {
         Some(named) => named,
         None => (op.disk_template.rules().pool)(cluster),
@@ -134,38 +133,10 @@ fn free_space_query(op: &InstanceCreate, pool: &str, size: MiB) -> TypedQuery<Mi
     TypedQuery::free_space_for(op.disk_template, pool, size)
 }
 
-/// Describes the volume that `disk` adopts, with placeholder IDs and size, for a query to the node.
-fn volume_to_adopt(
-    op: &InstanceCreate,
-    cluster: &Cluster,
-    index: u32,
-    disk: &DiskRequest,
-) -> Option<Volume> {
-    let name = disk.adopt.clone()?;
-    Some(Volume {
-        uuid: DiskUuid(Uuid::nil()),
-        instance: InstanceUuid(Uuid::nil()),
-        index,
-        size: MiB(1),
-        mode: disk.mode,
-        replica: None,
-        firmware: None,
-        location: DiskLocation::from_adopted(op.disk_template, pool(op, cluster, disk), name),
-    })
-}
-
-fn volumes_to_adopt(op: &InstanceCreate, cluster: &Cluster) -> Vec<Volume> {
-    let disks = (0..).zip(&op.disks);
-    disks.filter_map(|(index, disk)| volume_to_adopt(op, cluster, index, disk)).collect()
-}
-
-/// Returns the queries about free space and about the volumes to adopt.
+/// Returns the queries about free space.
 pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
-    let space_queries = needed_space(op, cluster)
-        .into_iter()
-        .map(|(pool, size)| free_space_query(op, pool, size).into());
-    let adopted = volumes_to_adopt(op, cluster).into_iter();
-    space_queries.chain(adopted.map(|disk| TypedQuery::disk_capacity(disk).into())).collect()
+    let needed = needed_space(op, cluster).into_iter();
+    needed.map(|(pool, size)| free_space_query(op, pool, size).into()).collect()
 }
 
 /// Describes the shortage if `answer` reports too little free space for the disks.
@@ -182,7 +153,7 @@ pub(super) fn describe_shortage(
     (*free < needed).then(|| format!("{free} free for disks"))
 }
 
-fn no_pool_error(template: DiskTemplate) -> Fault {
+pub(super) fn no_pool_error(template: DiskTemplate) -> Fault {
     let what = if template.is_file_based() { "directory" } else { "volume group" };
     let text = format!("the cluster has no {what} for template {template}");
     Fault::new(FaultCode::WrongState, text)
@@ -245,90 +216,12 @@ pub(super) fn new_disks(
     (0..).zip(&op.disks).map(disk).collect()
 }
 
-/// Checks the volumes to adopt and sets the sizes of `disks` from them. Returns their locations.
-pub(super) fn find_adopted(
-    op: &InstanceCreate,
-    state: &ClusterState,
-    cluster: &Cluster,
-    node: &Node,
-    facts: &Facts,
-    disks: &mut [Disk],
-) -> Result<Vec<DiskLocation>, Fault> {
-    let adopted = volumes_to_adopt(op, cluster);
-    for (disk, volume) in disks.iter_mut().zip(&adopted) {
-        if volume.location.pool().is_empty() {
-            return Err(no_pool_error(op.disk_template));
-        }
-        let is_shared = op.disk_template.is_reachable_everywhere();
-        let is_here =
-            |instance: &Instance| is_shared || instance.nodes().any(|uuid| uuid == node.uuid);
-        let mut instances = state.instances.values().filter(|instance| is_here(instance));
-        let lv_names = volume.location.logical_volumes();
-        let uses_volume = |disk: &Disk| {
-            disk.location == volume.location
-                || disk.location.logical_volumes().iter().any(|name| lv_names.contains(name))
-        };
-        if let Some(owner) = instances.find(|instance| instance.disks.iter().any(uses_volume)) {
-            let text = format!("{} is a disk of instance {}", volume.location, owner.name);
-            return Err(Fault::new(FaultCode::AlreadyExists, text));
-        }
-        let mut detached = state
-            .detached
-            .values()
-            .filter(|detached| is_shared || detached.nodes.contains(&node.uuid));
-        if let Some(detached) = detached.find(|detached| uses_volume(&detached.disk)) {
-            let text = format!(
-                "{} is a detached disk; `gnt-instance modify --disk attach:uuid={}` adds it to an \
-                 instance",
-                volume.location, detached.disk.uuid
-            );
-            return Err(Fault::new(FaultCode::AlreadyExists, text));
-        }
-        let status = require_answer(facts, node, &TypedQuery::disk_capacity(volume.clone()))?;
-        if status.in_use {
-            let text = format!(
-                "{} on node {} is in use; unmount it or stop what uses it",
-                volume.location, node.name
-            );
-            return Err(Fault::new(FaultCode::WrongState, text));
-        }
-        if !op.disk_template.is_allocated() {
-            disk.location = volume.location.clone();
-        }
-        disk.size = status.size.ok_or_else(|| {
-            let text = format!("there is no {} on node {}", volume.location, node.name);
-            Fault::new(FaultCode::WrongInput, text)
-        })?;
-    }
-    Ok(adopted.into_iter().map(|disk| disk.location).collect())
-}
-
 /// Returns the step that creates a disk on a node.
 pub(crate) fn create_disk_step(instance: &Instance, node: &Node, disk: &Disk) -> Step {
     let disk = instance.volume(disk, node.uuid);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     Step::new(format!("create disk {}", disk.index), StepAction::call(node.uuid, create))
         .undone_by(StepAction::call(node.uuid, DiskRemove { disk, undoes_creation: true }))
-}
-
-/// Returns the step that adopts an existing volume. Its undo restores the volume's old name.
-pub(super) fn adopt_disk_step(
-    instance: &Instance,
-    node: &Node,
-    disk: &Disk,
-    from: &DiskLocation,
-) -> Step {
-    // A device keeps its name, and creating it only checks that it exists.
-    if !disk.template().is_allocated() {
-        return create_disk_step(instance, node, disk);
-    }
-    let disk = instance.volume(disk, node.uuid);
-    let owner = Some(instance.name.clone());
-    let adopt = DiskRename { disk: disk.clone(), from: from.clone(), owner };
-    let before = Volume { location: from.clone(), ..disk.clone() };
-    let release = DiskRename { disk: before, from: disk.location.clone(), owner: None };
-    Step::new(format!("adopt disk {}", disk.index), StepAction::call(node.uuid, adopt))
-        .undone_by(StepAction::call(node.uuid, release))
 }
 
 #[cfg(test)]

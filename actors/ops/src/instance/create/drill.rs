@@ -10,19 +10,22 @@ mod tests;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::drills::{BootSign, DRILL_TAG, DrillPolicy, drill_copy_name};
+use gantry_model::config::drills::{BootSign, DrillPolicy, drill_copy_name};
 use gantry_model::config::{DiskTemplate, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::opcodes::{BackupDrill, CreateMode, InstanceCreate};
-use gantry_model::params::{HvParams, HypervisorKind, ParamValue, RawHvParams};
+use gantry_model::opcodes::{BackupDrill, InstanceCreate};
+use gantry_model::params::HvParams;
 use gantry_model::rpc::calls::{DiskRemove, InstanceAwaitBoot};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
+use super::source::Source;
+use super::source::backup::Backup;
+use super::{Creation, inheritance};
 use crate::repository::{self, drill_policy};
 use crate::steps::guest;
 use crate::{LogicalUnit, wrong_input, wrong_state};
@@ -30,7 +33,6 @@ use crate::{LogicalUnit, wrong_input, wrong_state};
 /// Everything that the steps of a drill need.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    request: InstanceCreate,
     creation: super::Plan,
     boot: InstanceAwaitBoot,
 }
@@ -42,27 +44,8 @@ fn find_policy(op: &BackupDrill, state: &ClusterState) -> Result<DrillPolicy, Fa
     )
 }
 
-/// Clears the parameters that could give the copy a network, or a device or file of the original.
-fn isolating_hvparams(kind: HypervisorKind) -> Result<RawHvParams, Fault> {
-    let names: &[&str] = match kind {
-        HypervisorKind::Kvm => &["kvm_extra", "usb_devices", "floppy_image_path"],
-        HypervisorKind::XenPvm | HypervisorKind::XenHvm => &["pci_pass"],
-        HypervisorKind::Fake => &[],
-        _ => {
-            return Err(wrong_state(format!(
-                "a drill cannot isolate a guest of hypervisor {kind}"
-            )));
-        }
-    };
-    let mut params = RawHvParams::default();
-    for name in names {
-        params.insert((*name).to_owned(), ParamValue::Text("".into()));
-    }
-    Ok(params)
-}
-
 /// Describes the copy as a restore. Its locks do not depend on the original, which is not locked.
-fn build_request(op: &BackupDrill, state: &ClusterState) -> Result<InstanceCreate, Fault> {
+fn restore(op: &BackupDrill, state: &ClusterState) -> Result<Creation, Fault> {
     let policy = find_policy(op, state)?;
     let original = guest::find(state, &op.instance_name)?;
     let name = drill_copy_name(&original.name)
@@ -70,24 +53,17 @@ fn build_request(op: &BackupDrill, state: &ClusterState) -> Result<InstanceCreat
     let template =
         policy.disk_template.filter(|_| original.disk_template != DiskTemplate::Diskless);
     let group = state.group_of(original.primary).and_then(|group| state.groups.get(&group));
-    let settings = [("protected", "no"), ("snapshot_schedule", "none"), ("project", "none")];
-    Ok(InstanceCreate {
-        mode: CreateMode::Restore,
-        src_path: Some(original.name.to_string()),
-        repository: op.repository.clone(),
+    let request = InstanceCreate {
         group_name: group.map(|group| group.name.clone()),
-        hypervisor: Some(original.hypervisor()),
-        hvparams: isolating_hvparams(original.hypervisor())?,
-        no_nics: true,
-        // The original's tags would give its users rights on the copy, and select it for schedules.
-        tags: vec![DRILL_TAG.to_owned()],
-        settings: Some(settings.map(|(name, text)| (name.to_owned(), text.to_owned())).into()),
-        keep_identity: Some(false),
-        start: true,
         ignore_ipolicy: true,
         wait_for_sync: false,
+        start: true,
         ..InstanceCreate::new(name, template.unwrap_or(original.disk_template))
-    })
+    };
+    let repository = op.repository.clone();
+    let backup = Backup { repository, instance: original.name.clone(), id: None, is_live: false };
+    let request = inheritance::for_drill(request, original.hypervisor())?;
+    Ok(Creation::new(request, Source::Backup(backup)))
 }
 
 /// Refuses to restore a guest that cannot give the sign.
@@ -138,11 +114,11 @@ impl LogicalUnit for BackupDrill {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        build_request(self, state)?.locks(stage, state)
+        restore(self, state)?.locks(stage, state)
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        build_request(self, state)?.facts(state)
+        restore(self, state)?.facts(state)
     }
 
     /// As for any import.
@@ -151,14 +127,14 @@ impl LogicalUnit for BackupDrill {
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-        build_request(self, state)
-            .map(|request| request.more_facts(state, facts))
+        restore(self, state)
+            .and_then(|restore| restore.more_facts(state, facts))
             .unwrap_or_default()
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let request = build_request(self, state)?;
-        let name = &request.instance_name;
+        let request = restore(self, state)?;
+        let name = &request.op.instance_name;
         if state.instance_by_name(name).is_some() {
             let text = format!("the drill needs the name of instance {name}; rename or remove it");
             return Err(Fault::new(FaultCode::AlreadyExists, text));
@@ -169,12 +145,12 @@ impl LogicalUnit for BackupDrill {
         let copy = &creation.instance;
         let boot =
             InstanceAwaitBoot { instance: copy.uuid, hypervisor: copy.hypervisor(), sign, timeout };
-        Ok(Plan { request, creation, boot })
+        Ok(Plan { creation, boot })
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let copy = &plan.creation.instance;
-        let mut steps = plan.request.steps(&plan.creation, done);
+        let mut steps = plan.creation.steps(done).0;
         for step in &mut steps {
             step.settles = false;
             if adds_instance(step) {

@@ -6,15 +6,16 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Forthcoming, Instance};
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, IpChoice, OpCode};
 use gantry_model::params::RawHvParams;
 use gantry_model::units::MiB;
 
-use super::disks::is_adoption;
-use super::import::is_import;
+use super::source::Source;
 use crate::steps::guest;
 use crate::{firewall, first_stage, last_stage, wrong_input, wrong_state};
 
@@ -47,10 +48,10 @@ pub(crate) fn check_applicable(op: &OpCode, state: &ClusterState) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
+pub(super) fn check_arguments(op: &InstanceCreate, source: &Source) -> Result<(), Fault> {
     let problem = if op.forthcoming && op.commit {
         "forthcoming and commit cannot be used together"
-    } else if (op.forthcoming || op.commit) && (is_import(op) || is_adoption(op)) {
+    } else if (op.forthcoming || op.commit) && !matches!(source, Source::Empty | Source::Install) {
         "forthcoming and commit cannot be used with an import or with adopt"
     } else if op.forthcoming && op.settings.as_ref().is_some_and(|settings| !settings.is_empty()) {
         "settings: a forthcoming instance has none; give them with commit"
@@ -60,14 +61,19 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     Err(wrong_input(problem))
 }
 
-/// Turns a new instance into its reservation.
-pub(super) fn reserve(op: &InstanceCreate, mut instance: Instance) -> Instance {
-    let forthcoming =
-        Forthcoming { disks: op.disks.clone(), file_storage_dir: op.file_storage_dir.clone() };
-    instance.forthcoming = Some(Box::new(forthcoming));
+/// Returns the step that adds a new instance as a reservation.
+pub(super) fn reserve_step(
+    mut instance: Instance,
+    planned: Forthcoming,
+    notices: &[String],
+) -> Step {
+    instance.forthcoming = Some(Box::new(planned));
     instance.disks.clear();
     instance.machine.devices.disks.clear();
-    instance
+    let name = format!("add forthcoming instance {}", instance.name);
+    let last_line = "Instance is forthcoming; not creating the actual instance".to_owned();
+    Step::new(name, StepAction::change(ConfigDelta::InstanceAdd(Box::new(instance))))
+        .with_message([notices, &[last_line]].concat().join("\n"))
 }
 
 /// Returns the reservation that the opcode commits.
@@ -113,7 +119,7 @@ pub(super) fn complete_commit(
     }
     let name_of = |node: NodeUuid| state.nodes.get(&node).map(|node| node.name.clone());
     let has_private = op.osparams_private.names().next().is_some();
-    let completed = InstanceCreate {
+    Ok(InstanceCreate {
         pnode: name_of(reserved.primary),
         snode: reserved.secondary.and_then(name_of),
         iallocator: None,
@@ -138,9 +144,7 @@ pub(super) fn complete_commit(
         .clone(),
         tags: [reserved.tags.as_slice(), &op.tags].concat(),
         ..op.clone()
-    };
-    super::check_values(&completed)?;
-    Ok(completed)
+    })
 }
 
 fn check_same_devices(op: &InstanceCreate, reserved: &Instance) -> Result<(), Fault> {

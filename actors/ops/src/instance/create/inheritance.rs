@@ -1,12 +1,23 @@
 //! Decides what a new instance inherits from its original.
 //!
 //! The original's description completes the opcode, whose own values take precedence. The result is
-//! checked and placed like any other creation.
+//! checked and placed like any other creation. Parameters, tags, disks, NICs and the addresses of
+//! devices are inherited, with these exceptions:
+//!
+//! | | import, move, restore | drill | clone |
+//! | --- | --- | --- | --- |
+//! | MAC and IP addresses | unless they are in use | no NICs | new ones |
+//! | identity, serial numbers | if it replaces its original | new ones | new ones |
+//! | tags | yes | no | yes |
+//! | project | no | no | yes |
+//! | protection, snapshot schedule | yes | no | no |
+//! | values that reach the node | if they are signed | the same, without devices | yes |
 
+mod clones;
 mod disks;
 mod machine;
 pub(super) mod missing;
-pub(super) mod nics;
+mod nics;
 mod parameters;
 pub(crate) mod untrusted;
 
@@ -14,15 +25,21 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::description::InstanceDescription;
+use gantry_model::config::drills::DRILL_TAG;
+use gantry_model::config::exports::FoundExport;
 use gantry_model::config::images::image_name_of;
+use gantry_model::config::{Cluster, Instance};
 use gantry_model::errors::Fault;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceCreate;
+use gantry_model::params::{HypervisorKind, ParamValue, RawHvParams};
 use gantry_model::rpc::facts::Facts;
 
-pub(super) use self::machine::InheritedMachine;
-use crate::steps::exports::ini::ExportDetails;
+pub(super) use self::clones::{for_clone, holds_data};
+use self::machine::InheritedMachine;
+use crate::steps::exports::ini::{self, ExportDetails};
 use crate::steps::{firmware, guest};
+use crate::wrong_state;
 
 /// How a new instance is related to its original.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +47,9 @@ pub(super) enum Relation {
     Import,
     /// The original is in another cluster, and is removed afterwards.
     Move,
+    /// Also the copy of a drill.
     Restore,
+    Clone,
 }
 
 impl Relation {
@@ -54,20 +73,52 @@ pub(super) struct Original {
     pub(super) dump_bytes: Option<BTreeMap<String, u64>>,
 }
 
+impl Original {
+    pub(super) fn trusted(relation: Relation, description: InstanceDescription) -> Self {
+        let export = ExportDetails::default();
+        Self {
+            relation,
+            description,
+            is_trusted: true,
+            harmless_private: Vec::new(),
+            export,
+            dump_bytes: None,
+        }
+    }
+
+    /// Anyone may have written an export.
+    pub(super) fn from_export(
+        relation: Relation,
+        found: &FoundExport,
+        requested: &InstanceCreate,
+    ) -> Result<Self, Fault> {
+        let (description, export) = ini::read(&found.config, requested)?;
+        let harmless_private = found.harmless_private.clone();
+        let dump_bytes = Some(found.dump_bytes.clone());
+        Ok(Self { relation, description, is_trusted: false, harmless_private, export, dump_bytes })
+    }
+}
+
 /// A creation that was completed from its original.
 pub(super) struct Inherited {
-    /// `os_type` is only set if the OS is an image or its scripts restore the disks.
+    /// Except in a clone, `os_type` is only set if the OS is an image or its scripts fill the disks.
     pub(super) op: InstanceCreate,
-    pub(super) os: String,
-    pub(super) old_name: InstanceName,
+    os: String,
+    old_name: InstanceName,
     /// For each disk of `op`: the name of its content, if it gets any.
     pub(super) dumps: Vec<Option<String>>,
-    pub(super) machine: InheritedMachine,
+    machine: InheritedMachine,
     /// Lines for the job log.
     pub(super) warnings: Vec<String>,
 }
 
 impl Inherited {
+    /// Gives the new instance what an opcode cannot express: its machine, and an OS as a label.
+    pub(super) fn apply(&self, instance: &mut Instance, cluster: &Cluster) {
+        instance.os.clone_from(&self.os);
+        self.machine.apply(instance, &cluster.hvparams_of(instance));
+    }
+
     fn remove_nic(&mut self, index: usize) {
         self.op.nics.remove(index);
         self.machine.nics.remove(index);
@@ -104,6 +155,40 @@ pub(super) fn for_import(
     Ok(new)
 }
 
+/// Adds the values to a restore that isolate the copy of a drill from the cluster and its original.
+pub(super) fn for_drill(op: InstanceCreate, kind: HypervisorKind) -> Result<InstanceCreate, Fault> {
+    let settings = [("protected", "no"), ("snapshot_schedule", "none"), ("project", "none")];
+    Ok(InstanceCreate {
+        hypervisor: Some(kind),
+        hvparams: isolating_hvparams(kind)?,
+        no_nics: true,
+        // The original's tags would give its users rights on the copy, and select it for schedules.
+        tags: vec![DRILL_TAG.to_owned()],
+        settings: Some(settings.map(|(name, text)| (name.to_owned(), text.to_owned())).into()),
+        keep_identity: Some(false),
+        ..op
+    })
+}
+
+/// Clears the parameters that could give the copy a network, or a device or file of the original.
+fn isolating_hvparams(kind: HypervisorKind) -> Result<RawHvParams, Fault> {
+    let names: &[&str] = match kind {
+        HypervisorKind::Kvm => &["kvm_extra", "usb_devices", "floppy_image_path"],
+        HypervisorKind::XenPvm | HypervisorKind::XenHvm => &["pci_pass"],
+        HypervisorKind::Fake => &[],
+        _ => {
+            return Err(wrong_state(format!(
+                "a drill cannot isolate a guest of hypervisor {kind}"
+            )));
+        }
+    };
+    let mut params = RawHvParams::default();
+    for name in names {
+        params.insert((*name).to_owned(), ParamValue::Text("".into()));
+    }
+    Ok(params)
+}
+
 fn inherit(
     requested: &InstanceCreate,
     original: &Original,
@@ -131,8 +216,9 @@ fn inherit(
         new.warnings
             .push(format!(" - WARNING: The instance keeps the OS of its export, not {other}"));
     }
-    let needs_os = original.export.needs_scripts || image_name_of(os).is_some();
-    new.op.os_type = needs_os.then(|| os.clone());
+    let is_clone = original.relation == Relation::Clone;
+    let needs_os = original.export.needs_scripts || image_name_of(os).is_some() || is_clone;
+    new.op.os_type = Some(os.clone()).filter(|os| needs_os && !os.is_empty());
     // The variant was accepted when the instance was installed.
     new.op.force_variant = true;
     if new.op.tags.is_empty() {

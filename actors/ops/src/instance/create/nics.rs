@@ -1,18 +1,25 @@
 //! The NICs and the display port of a new instance.
 
-use gantry_engine::state::ClusterState;
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_engine::state::{ClusterState, NO_NETWORK};
 use gantry_model::config::disks::{PORT_FIRST, PORT_LAST};
-use gantry_model::config::{NICS_MAX, Nic};
+use gantry_model::config::{Address, NICS_MAX, Nic};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{NetworkUuid, NodeUuid};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction};
-use gantry_model::opcodes::{InstanceCreate, NicRequest};
+use gantry_model::opcodes::NicRequest;
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::rpc::facts::Facts;
 
+use super::Creation;
+use crate::firewall;
 use crate::instance::checks::communication;
-use crate::instance::checks::nics::{NicBuilder, check_request, with_nic_context};
+use crate::instance::checks::nics::{
+    NicBuilder, all_addresses_lock, check_request, network_locks, with_nic_context,
+};
 use crate::steps::guest;
 use crate::steps::links::find_free_ports;
 
@@ -28,10 +35,53 @@ pub(super) fn check_arguments(nics: &[NicRequest]) -> Result<(), Fault> {
     Ok(())
 }
 
+impl Creation {
+    /// Whether it is not known before the locks are taken which addresses the NICs will have.
+    fn has_unknown_nics(&self) -> bool {
+        self.source.is_external() && !self.op.no_nics
+    }
+
+    /// Returns the locks for the firewall rules that the new instance may get.
+    pub(super) fn firewall_locks(&self, state: &ClusterState) -> BTreeSet<(LockName, LockMode)> {
+        let op = &self.op;
+        let mut locks =
+            firewall::locks::for_requests(state, op.nics.iter(), op.instance_communication);
+        if self.source.is_external() {
+            locks.extend(firewall::locks::for_unknown_nics(state));
+        }
+        locks
+    }
+
+    /// Returns the locks for the networks and addresses that the new instance may get.
+    pub(super) fn network_locks(&self, state: &ClusterState) -> Vec<(LockName, LockMode)> {
+        let mut locks: BTreeMap<_, _> = network_locks(state, self.op.nics.iter()).collect();
+        if self.has_unknown_nics() {
+            let names = state.networks.keys().map(|network| LockName::network(*network));
+            locks.extend(
+                names.chain([all_addresses_lock()]).map(|name| (name, LockMode::Exclusive)),
+            );
+        }
+        locks
+            .into_iter()
+            .chain(communication::lock(state, self.op.instance_communication))
+            .collect()
+    }
+
+    /// Returns the addresses outside of networks that the job must reserve, because it has no locks
+    /// for them.
+    pub(super) fn unmanaged_addresses(&self) -> Vec<(NetworkUuid, Address)> {
+        let is_unmanaged =
+            |nic: &&NicRequest| self.has_unknown_nics() && nic.requested_network().is_none();
+        let addresses =
+            self.op.nics.iter().filter(is_unmanaged).flat_map(NicRequest::requested_addresses);
+        addresses.map(|ip| (NO_NETWORK, Address(ip))).collect()
+    }
+}
+
 /// Builds the new instance's NICs, including the communication NIC if it is requested.
 /// Warnings are appended to `log_lines`.
 pub(super) fn new_nics(
-    op: &InstanceCreate,
+    Creation { op, source, .. }: &Creation,
     hypervisor: HypervisorKind,
     node: NodeUuid,
     state: &ClusterState,
@@ -48,7 +98,7 @@ pub(super) fn new_nics(
         defaults,
         instance: None,
         conflicts_check,
-        is_import: super::import::is_import(op),
+        is_import: source.is_external(),
     };
     let mut nics = Vec::new();
     // An import may already have a communication NIC.
@@ -75,7 +125,7 @@ pub(super) fn new_nics(
 /// Returns a step that reserves the instance's IP addresses, if it has any, so that the networks
 /// need not stay locked while the disks are created.
 pub(super) fn reserve_addresses_step(plan: &super::Plan) -> Option<Step> {
-    let outside = plan.import.iter().flat_map(|import| import.unmanaged_addresses.clone());
+    let outside = plan.unmanaged_addresses.iter().copied();
     let addresses: Vec<_> = plan.instance.addresses().chain(outside).collect();
     if addresses.is_empty() {
         return None;

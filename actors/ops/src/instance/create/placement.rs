@@ -6,50 +6,33 @@
 
 use std::sync::Arc;
 
-use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::os::find_usable;
 use gantry_model::config::{Cluster, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 
-use super::{content, disks};
-use crate::first_stage;
+use super::{Creation, disks};
 use crate::steps::allocator::{
     AllocationRequest, RequestKind, allocable_nodes, effective_allocator,
 };
 use crate::steps::policy::check_request;
 use crate::steps::{allocator, guest};
 
-/// Locks the instance, then all nodes.
-pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> LockStage {
-    match stage {
-        0 => {
-            let instance_lock = (LockName::instance(&op.instance_name), LockMode::Exclusive);
-            first_stage(
-                super::import::repository_lock(op, state).into_iter().chain([instance_lock]),
-            )
-        }
-        _ => allocator::lock_all_nodes(state),
-    }
-}
-
-/// Returns the queries that every candidate node receives.
-fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
-    let space_queries = disks::queries(op, cluster);
-    std::iter::once(FactQuery::Node).chain(space_queries).chain(content::queries(op)).collect()
+/// Returns the queries for a node that may become the primary.
+pub(super) fn queries(Creation { op, source, .. }: &Creation, cluster: &Cluster) -> Vec<FactQuery> {
+    [vec![FactQuery::Node], disks::queries(op, cluster), source.node_queries(op, cluster)].concat()
 }
 
 /// Returns all queries that the placement needs, each with its node.
 pub(super) fn facts(
-    op: &InstanceCreate,
+    creation: &Creation,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     let cluster = guest::cluster(state)?;
-    let queries = queries(op, cluster);
+    let queries = queries(creation, cluster);
     let queries_for =
         |node: &Arc<Node>| queries.iter().map(|query| (node.uuid, query.clone())).collect();
     let mut node_queries: Vec<(NodeUuid, FactQuery)> = allocable_nodes(state)
@@ -57,7 +40,7 @@ pub(super) fn facts(
         .flat_map(|node| -> Vec<_> { queries_for(node) })
         .collect();
     node_queries.extend(allocator::unallocable_node_queries(
-        effective_allocator(op.iallocator.as_ref(), cluster),
+        effective_allocator(creation.op.iallocator.as_ref(), cluster),
         state,
     ));
     Ok(node_queries)
@@ -65,12 +48,13 @@ pub(super) fn facts(
 
 /// Builds the allocator's input from the nodes' answers.
 pub(super) fn allocator_request<'a>(
-    op: &'a InstanceCreate,
+    creation: &'a Creation,
     state: &'a ClusterState,
     facts: &'a Facts,
 ) -> Result<AllocationRequest<'a>, Fault> {
     let cluster = guest::cluster(state)?;
-    let candidates = suitable_nodes(op, cluster, state, facts)?;
+    let op = &creation.op;
+    let candidates = suitable_nodes(creation, cluster, state, facts)?;
     let allocator = effective_allocator(op.iallocator.as_ref(), cluster);
     Ok(AllocationRequest {
         allocator,
@@ -97,12 +81,13 @@ pub(super) fn explain_failure(op: &InstanceCreate, state: &ClusterState, fault: 
 /// Returns the names of the nodes that answered and have enough free space, the image and the OS.
 /// If there are none, fails with `InsufficientResources` and lists the reasons.
 fn suitable_nodes(
-    op: &InstanceCreate,
+    creation: &Creation,
     cluster: &Cluster,
     state: &ClusterState,
     facts: &Facts,
 ) -> Result<Vec<String>, Fault> {
-    let queries = queries(op, cluster);
+    let op = &creation.op;
+    let queries = queries(creation, cluster);
     let mut fit = Vec::new();
     let mut reasons = Vec::new();
     for node in allocator::eligible_nodes(op, state)? {

@@ -1,5 +1,6 @@
 //! Tests that a drill is isolated, and touches nothing but its own copy.
 
+use gantry_model::config::drills::DRILL_TAG;
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::NodeCall;
 use serde_json::json;

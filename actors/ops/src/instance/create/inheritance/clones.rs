@@ -1,45 +1,29 @@
-//! Describes a clone as a creation: what it takes over from its source, and what is new.
-
-use std::collections::BTreeMap;
+//! Where a clone differs from other copies: it runs beside its source, in the same cluster.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{ACCESS, Backing, DiskKind};
-use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
-use gantry_model::config::{Disk, DiskTemplate, Instance, Nic, OrDefault, OrNone};
+use gantry_model::config::firewall::AntiSpoof;
+use gantry_model::config::{Disk, DiskTemplate, Instance, OrDefault};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::{DiskRequest, InstanceClone, InstanceCreate, IpChoice, NicRequest};
-use gantry_model::params::RawHvParams;
 
-use crate::instance::create::inheritance::nics::merge_nic;
+use super::{Inherited, Original, Relation, inherit};
 use crate::instance::create::{disks, mirrored};
-use crate::steps::{firmware, guest};
+use crate::steps::description::describe;
+use crate::steps::guest;
 use crate::wrong_input;
 
-pub(super) fn holds_data(template: DiskTemplate) -> bool {
+pub(crate) fn holds_data(template: DiskTemplate) -> bool {
     template.rules().kind != DiskKind::Fake
 }
 
-/// Returns the part of the creation that does not depend on the source.
-pub(super) fn base(op: &InstanceClone, template: DiskTemplate) -> InstanceCreate {
-    InstanceCreate {
-        pnode: op.pnode.clone(),
-        snode: op.snode.clone(),
-        iallocator: op.iallocator.clone(),
-        no_install: true,
-        start: op.start,
-        ignore_ipolicy: op.ignore_ipolicy,
-        wait_for_sync: op.wait_for_sync,
-        ..InstanceCreate::new(op.new_name.clone(), template)
-    }
-}
-
-/// Builds the creation of a clone of `source`, with empty disks.
-pub(super) fn build(
+/// Builds the creation of a clone of `source`, which has only the disks that are cloned.
+pub(crate) fn for_clone(
     op: &InstanceClone,
-    state: &ClusterState,
     source: &Instance,
-) -> Result<InstanceCreate, Fault> {
+    state: &ClusterState,
+) -> Result<Inherited, Fault> {
     let template = op.disk_template.unwrap_or(source.disk_template);
     if holds_data(template) != holds_data(source.disk_template) {
         return Err(wrong_input(format!(
@@ -47,59 +31,70 @@ pub(super) fn build(
             source.disk_template
         )));
     }
-    let nics = if has_nics(op) { nic_requests(op, state, source)? } else { Vec::new() };
-    let mut request = InstanceCreate {
-        disks: source.disks.iter().map(|disk| disk_request(op, template, disk)).collect(),
-        nics,
-        instance_communication: has_nics(op) && source.nics.iter().any(Nic::is_for_communication),
-        hypervisor: Some(source.hypervisor()),
-        hvparams: RawHvParams::from(&source.hvparams),
-        beparams: source.beparams.clone(),
-        os_type: Some(source.os.clone()).filter(|os| !os.is_empty()),
-        osparams: source.osparams.clone(),
-        osparams_private: source.osparams_private.clone(),
-        tags: source.tags.clone(),
-        settings: Some(inherited_settings(source)).filter(|settings| !settings.is_empty()),
-        ..base(op, template)
+    let mut description = describe(state, source)?;
+    // A clone is often temporary, so it is not protected and has no scheduled snapshots.
+    let mut settings = std::mem::take(&mut description.settings);
+    settings.protected = false;
+    settings.snapshots = Default::default();
+    let settings = settings.rows().into_iter().map(|(name, text)| (name.to_owned(), text));
+    let mut requested = InstanceCreate {
+        pnode: op.pnode.clone(),
+        snode: op.snode.clone(),
+        iallocator: op.iallocator.clone(),
+        nics: op.nics.clone().unwrap_or_default(),
+        no_nics: !has_nics(op),
+        settings: Some(settings.collect()),
+        start: op.start,
+        ignore_ipolicy: op.ignore_ipolicy,
+        wait_for_sync: op.wait_for_sync,
+        ..InstanceCreate::new(op.new_name.clone(), template)
     };
     if op.pnode.is_none() && op.iallocator.is_none() {
         let name_of = |node: NodeUuid| state.nodes.get(&node).map(|node| node.name.clone());
         let secondary = source.secondary.filter(|_| template.is_mirrored());
-        request.snode = secondary.and_then(name_of);
-        request.pnode = name_of(source.primary);
+        requested.snode = secondary.and_then(name_of);
+        requested.pnode = name_of(source.primary);
     }
-    firmware::add_missing_disks(&mut request, guest::cluster(state)?);
-    disks::check_arguments(&request)?;
-    mirrored::check_arguments(&request)?;
-    Ok(request)
-}
-
-/// A clone is often temporary, so it is not protected and has no scheduled snapshots.
-fn inherited_settings(source: &Instance) -> BTreeMap<String, String> {
-    let mut settings = source.settings.clone();
-    settings.protected = false;
-    settings.snapshots = Default::default();
-    settings.rows().into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
+    for (disk, described) in source.disks.iter().zip(&description.disks) {
+        requested.disks.push(in_same_storage(described.request.clone(), op, template, disk));
+    }
+    for (index, nic) in description.nics.iter_mut().enumerate() {
+        renew_addresses(&mut nic.request, &requested_nic(op, index), state);
+    }
+    disks::check_arguments(&requested)?;
+    let mut new = inherit(&requested, &Original::trusted(Relation::Clone, description), state)?;
+    check_nics(op, source, state, &new.op)?;
+    // The creation adds the communication NIC itself, after all others.
+    for index in (0..source.nics.len()).rev() {
+        if has_nics(op) && source.nics[index].is_for_communication() {
+            new.machine.nics.push(new.machine.nics[index]);
+            new.remove_nic(index);
+            new.op.instance_communication = true;
+        }
+    }
+    // Firmware disks may have been added.
+    disks::check_arguments(&new.op)?;
+    mirrored::check_arguments(&new.op)?;
+    new.warnings.extend(notes(op, guest::find(state, &op.instance_name)?, source));
+    Ok(new)
 }
 
 /// With the same template, the new disk is in the pool of its source, so it can share its blocks.
-fn disk_request(op: &InstanceClone, template: DiskTemplate, disk: &Disk) -> DiskRequest {
-    let mut request = DiskRequest {
-        size: disk.size,
-        mode: disk.mode,
-        name: disk.name.clone(),
-        ext_params: op.ext_params.clone(),
-        ..DiskRequest::default()
-    };
+fn in_same_storage(
+    mut request: DiskRequest,
+    op: &InstanceClone,
+    template: DiskTemplate,
+    disk: &Disk,
+) -> DiskRequest {
     let features = template.features();
     let is_same_template = template == disk.template();
     if is_same_template {
         let is_in_group = features.backing == Backing::VolumeGroup;
         request.vg = is_in_group.then(|| disk.location.pool().to_owned());
         request.spindles = disk.location.spindles();
-        if op.ext_params.is_empty() {
-            request.ext_params = disk.location.provider_options();
-        }
+    }
+    if !is_same_template || !op.ext_params.is_empty() {
+        request.ext_params.clone_from(&op.ext_params);
     }
     // Firmware disks need a device on the node, whatever the default access is.
     if features.userspace_access && disk.is_firmware() {
@@ -120,19 +115,37 @@ fn requested_nic(op: &InstanceClone, index: usize) -> NicRequest {
     op.nics.iter().flatten().nth(index).cloned().unwrap_or_default()
 }
 
-/// Returns the source's NICs with the changes of `op`, and those that `op` adds. The creation adds
-/// the communication NIC itself.
-fn nic_requests(
+/// Keeps the connection and the firewall, but no address. Only a network has a pool for new ones.
+fn renew_addresses(nic: &mut NicRequest, requested: &NicRequest, state: &ClusterState) {
+    nic.mac = None;
+    let ip = nic.ip.take();
+    let ip6 = nic.ip6.take();
+    let Some(network) = nic.requested_network().and_then(|name| state.find_network(name).ok())
+    else {
+        // As in an import, a NIC that joins a network trades its address for one from the pool.
+        nic.ip = requested.requested_network().and(ip.or(ip6)).map(|_| IpChoice::Pool);
+        return;
+    };
+    // `ip=pool` gives an IPv6 address only in a network without IPv4.
+    let is_ipv4 = matches!(ip, Some(IpChoice::Address(ip)) if ip.is_ipv4());
+    let needs_ip = is_ipv4 || (ip.is_some() && network.subnet.is_none());
+    let needs_ip6 = ip6.is_some() || (ip.is_some() && !needs_ip);
+    nic.ip = needs_ip.then_some(IpChoice::Pool);
+    nic.ip6 = Some(if needs_ip6 { IpChoice::Pool } else { IpChoice::None });
+    // An address from a pool would turn on a check that the source does not have.
+    nic.antispoof = nic.antispoof.or((needs_ip || needs_ip6).then_some(AntiSpoof::Off));
+}
+
+fn check_nics(
     op: &InstanceClone,
-    state: &ClusterState,
     source: &Instance,
-) -> Result<Vec<NicRequest>, Fault> {
+    state: &ClusterState,
+    new: &InstanceCreate,
+) -> Result<(), Fault> {
     let default_mode = guest::cluster(state)?.nicparams.mode;
-    let mut nics = Vec::new();
-    for (index, nic) in source.nics.iter().enumerate() {
-        let requested = requested_nic(op, index);
+    for (index, (nic, merged)) in source.nics.iter().zip(&new.nics).enumerate() {
         if nic.is_for_communication() {
-            if requested != NicRequest::default() {
+            if requested_nic(op, index) != NicRequest::default() {
                 return Err(wrong_input(format!(
                     "interface {index} is for the metadata service and cannot be changed; --net \
                      {} adds another one",
@@ -141,12 +154,6 @@ fn nic_requests(
             }
             continue;
         }
-        let mut inherited = nic_request(state, nic);
-        // As in an import, a NIC that joins a network trades its address for one from the pool.
-        if requested.requested_network().is_some() && nic.network.is_none() {
-            inherited.ip = nic.addresses().next().map(|_| IpChoice::Pool);
-        }
-        let merged = merge_nic(inherited, requested, false);
         let mode = merged.mode.and_then(OrDefault::into_own).unwrap_or(default_mode);
         let needs_address = mode.features().needs_address && merged.requested_network().is_none();
         let has_address =
@@ -157,43 +164,13 @@ fn nic_requests(
                  {index}:ip=ADDRESS"
             )));
         }
-        nics.push(merged);
     }
-    nics.extend(op.nics.iter().flatten().skip(source.nics.len()).cloned());
-    Ok(nics)
-}
-
-/// The same connection and firewall with a new MAC address. Only a network has a pool for new IP
-/// addresses.
-fn nic_request(state: &ClusterState, nic: &Nic) -> NicRequest {
-    let antispoof = nic.firewall.antispoof;
-    let firewall = Some(RuleSetList(nic.firewall.rule_sets.clone()));
-    let request = NicRequest { name: nic.name.clone(), firewall, ..NicRequest::default() };
-    let Some(network) = nic.network.and_then(|network| state.networks.get(&network)) else {
-        return NicRequest {
-            mode: nic.nicparams.mode.map(OrDefault::Own),
-            link: nic.nicparams.link.clone(),
-            vlan: nic.nicparams.vlan.clone(),
-            antispoof,
-            ..request
-        };
-    };
-    // `ip=pool` gives an IPv6 address only in a network without IPv4.
-    let needs_ip = nic.ip.is_some_and(|ip| ip.is_ipv4() || network.subnet.is_none());
-    let needs_ip6 = nic.ip6.is_some() || (nic.ip.is_some() && !needs_ip);
-    NicRequest {
-        network: Some(OrNone(Some(network.name.clone()))),
-        ip: needs_ip.then_some(IpChoice::Pool),
-        ip6: Some(if needs_ip6 { IpChoice::Pool } else { IpChoice::None }),
-        // An address from a pool would turn on a check that the source does not have.
-        antispoof: antispoof.or((needs_ip || needs_ip6).then_some(AntiSpoof::Off)),
-        ..request
-    }
+    Ok(())
 }
 
 /// Returns lines for the job log about what the clone does not get. `source` has only the disks of
 /// `original` that are cloned.
-pub(super) fn notes(op: &InstanceClone, original: &Instance, source: &Instance) -> Vec<String> {
+fn notes(op: &InstanceClone, original: &Instance, source: &Instance) -> Vec<String> {
     let mut lines = Vec::new();
     for disk in &original.disks {
         if source.disks.iter().all(|cloned| cloned.uuid != disk.uuid) {

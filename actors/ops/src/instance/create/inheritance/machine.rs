@@ -5,15 +5,14 @@ use gantry_model::config::Instance;
 use gantry_model::config::machine::{Board, Devices, DiskDevice, Identity, NicDevice};
 use gantry_model::errors::Fault;
 use gantry_model::params::{HvParams, HypervisorKind};
-use serde::{Deserialize, Serialize};
 
 use super::{Inherited, Original, Relation};
 use crate::steps::exports::ini::GANETI_SCSI_SLOTS;
 use crate::wrong_input;
 
 /// What a new instance takes over from the machine of its original.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct InheritedMachine {
+#[derive(Default)]
+pub(super) struct InheritedMachine {
     /// `None` if the instance gets a new identity.
     identity: Option<Identity>,
     board: Option<Board>,
@@ -31,12 +30,15 @@ impl InheritedMachine {
             let document = original.relation.document();
             return Err(wrong_input(format!("{document}: its board is not valid: {error}")));
         }
-        Ok(Self { board, keeps_serials: original.export.needs_serials, ..Self::default() })
+        let follows_ganeti = board.as_ref().is_some_and(|board| board.follows_ganeti);
+        let keeps_serials = original.export.needs_serials
+            || (original.relation == Relation::Clone && follows_ganeti);
+        Ok(Self { board, keeps_serials, ..Self::default() })
     }
 
     /// Changes the machine of the new instance, whose effective parameters are `hvparams`. It keeps
     /// its new generation id.
-    pub(crate) fn apply(&self, instance: &mut Instance, hvparams: &HvParams) {
+    pub(super) fn apply(&self, instance: &mut Instance, hvparams: &HvParams) {
         let mut devices = Devices::default();
         for (disk, device) in instance.disks.iter().zip(&self.disks) {
             devices.disks.extend(device.clone().map(|device| (disk.stable_id(), device)));

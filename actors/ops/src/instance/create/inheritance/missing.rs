@@ -7,7 +7,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::images::{ImageKind, image_name_of};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::opcodes::{CreateMode, InstanceCreate, NicRequest};
+use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::{
     BootDevice, CDROM_PARAMS, EMPTY_DRIVE, HypervisorDefaults, HypervisorKind, ParamRef, ParamValue,
 };
@@ -33,7 +33,7 @@ pub(crate) fn medium_queries(
     };
     let drives = CDROM_PARAMS.into_iter().chain([FLOPPY_PARAM]);
     let guest_files: BTreeSet<String> = drives.filter_map(path_in).collect();
-    if restore.mode != CreateMode::Restore || guest_files.is_empty() {
+    if guest_files.is_empty() {
         return Vec::new();
     }
     let check = FactQuery::HealthCheck(Box::new(HealthCheck { guest_files, ..Default::default() }));

@@ -23,7 +23,10 @@ pub(super) fn inherit(
     new.op.nics.clear();
     for (index, nic) in described.iter().enumerate() {
         let own = requested.nics.get(index).cloned().unwrap_or_default();
-        let inherited = with_same_addresses(nic.request.clone(), requested, cluster);
+        let mut inherited = nic.request.clone();
+        if original.relation != Relation::Clone {
+            inherited = adapt_to_cluster(inherited, requested, cluster);
+        }
         new.op.nics.push(merge_nic(inherited, own, is_same_name));
         new.machine.nics.push(nic.device);
     }
@@ -37,7 +40,7 @@ pub(super) fn inherit(
     Ok(())
 }
 
-fn with_same_addresses(mut nic: NicRequest, op: &InstanceCreate, cluster: &Cluster) -> NicRequest {
+fn adapt_to_cluster(mut nic: NicRequest, op: &InstanceCreate, cluster: &Cluster) -> NicRequest {
     // A description may add protection, but must not turn off that of an address from a pool.
     nic.antispoof.take_if(|antispoof| *antispoof == AntiSpoof::Off);
     if nic.network.is_some() {
@@ -59,11 +62,7 @@ fn with_same_addresses(mut nic: NicRequest, op: &InstanceCreate, cluster: &Clust
 }
 
 /// Applies the keys of a `--net` option to a NIC of the original.
-pub(crate) fn merge_nic(
-    mut inherited: NicRequest,
-    requested: NicRequest,
-    is_same_name: bool,
-) -> NicRequest {
+fn merge_nic(mut inherited: NicRequest, requested: NicRequest, is_same_name: bool) -> NicRequest {
     let antispoof = inherited.antispoof;
     let firewall = inherited.firewall.take();
     let is_other_network = requested.network != inherited.network;

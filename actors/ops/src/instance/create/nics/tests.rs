@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use gantry_model::config::{NicMode, OrDefault, parse_mac};
 use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::{FakeParams, KvmParams};
 
 use super::*;

@@ -3,6 +3,7 @@
 use gantry_model::config::{DiskTemplate, Instance, InstancePolicy, NodeGroup, SpecBounds};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{GroupUuid, InstanceUuid};
+use gantry_model::jobs::locks::LockName;
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::OpCode;

@@ -1,30 +1,44 @@
 //! Gives the new disks of a clone the content that the source's disks had at one moment.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Disk, Instance, Node, SNAPSHOTS_MAX, Snapshot, SnapshotState, Volume};
+use gantry_model::config::{
+    Disk, FirmwareDisk, Instance, Node, SNAPSHOTS_MAX, Snapshot, SnapshotState, Volume,
+};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{NodeUuid, SnapshotUuid};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::InstanceClone;
 use gantry_model::rpc::calls::{
     CloneAction, DiskClone, DiskOffer, DiskVersion, InstanceCapture, SnapshotAction,
 };
-use gantry_model::rpc::facts::Facts;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use super::request::holds_data;
+use super::Content;
 use crate::backup::export::{find_capture_obstacle, snapshot_pairs};
-use crate::instance::create;
+use crate::instance::create::inheritance::{self, Inherited};
+use crate::instance::create::kept_locks;
 use crate::instance::snapshots::SnapshotPlan;
 use crate::steps::activation::activation_steps;
-use crate::steps::disk_sizes::{allocated_disk, initial_content, reads_as_zeros};
+use crate::steps::disk_damage::check_intact;
+use crate::steps::disk_sizes::{self, allocated_disk, initial_content, reads_as_zeros};
+use crate::steps::growth::check_finished;
 use crate::steps::guest;
 use crate::steps::live_copy;
 use crate::steps::mirror::Replicas;
 use crate::steps::transfer::{LocalCopy, Transfer};
 use crate::steps::wipe::{split_into_chunks, wipe_chunks_steps};
 use crate::wrong_state;
+
+/// The instance that is cloned.
+pub(crate) struct CloneSource {
+    op: InstanceClone,
+    /// It has only those disks whose content the clone gets. They become the first disks of the
+    /// clone, in the same order.
+    pub(crate) instance: Instance,
+}
 
 /// What the content is read from.
 #[derive(Serialize, Deserialize)]
@@ -41,7 +55,7 @@ enum Origin {
 
 /// How the disks of a clone are filled.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Filling {
+pub(crate) struct Filling {
     /// The source, with only the disks that are cloned.
     source: Instance,
     /// The node that reads them: the clone's node if it can, or else the source's.
@@ -131,35 +145,77 @@ fn is_shared(disk: &Disk, done: &[StepRecord]) -> bool {
     })
 }
 
-impl Filling {
-    /// Checks that the source can be read. Returns `None` if its disks hold no data.
+impl CloneSource {
+    pub(crate) fn find(op: &InstanceClone, state: &ClusterState) -> Result<Self, Fault> {
+        let mut source = Instance::clone(guest::find(state, &op.instance_name)?);
+        check_finished(&source)?;
+        if let Some(name) = &op.snapshot_name {
+            let snapshot = SnapshotPlan::find(&source, name)?.snapshot;
+            if snapshot.state == SnapshotState::Incomplete {
+                return Err(wrong_state(format!("snapshot {name} is incomplete; remove it")));
+            }
+            source.disks.retain(|disk| snapshot.disks.contains(&disk.uuid));
+        } else {
+            check_intact(&source)?;
+        }
+        if op.new_tpm {
+            source.disks.retain(|disk| disk.firmware() != Some(FirmwareDisk::Tpm));
+        }
+        Ok(Self { op: op.clone(), instance: source })
+    }
+
+    pub(super) fn lock(&self) -> (LockName, LockMode) {
+        (LockName::instance(&self.op.instance_name), LockMode::Exclusive)
+    }
+
+    pub(super) fn queries(
+        &self,
+        state: &ClusterState,
+    ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let source = &self.instance;
+        let mut queries = guest::all_guest_queries(state, source)?;
+        queries.extend(disk_sizes::queries(source));
+        queries.extend(Replicas::for_node(source, source.primary).queries());
+        let has_provider = source.disks.iter().any(|disk| disk.location.provider().is_some());
+        queries.extend(has_provider.then_some((source.primary, FactQuery::Providers)));
+        Ok(queries)
+    }
+
+    /// Completes the creation with the sizes that the source's node has reported.
+    pub(super) fn inherit(&self, state: &ClusterState, facts: &Facts) -> Result<Inherited, Fault> {
+        let node = guest::primary(state, &self.instance)?;
+        let measured = disk_sizes::with_actual_sizes(facts, node, &self.instance)?;
+        inheritance::for_clone(&self.op, &measured, state)
+    }
+
+    /// Checks that the source can be read for `clone`, whose primary is `node`.
     pub(super) fn plan(
-        op: &InstanceClone,
+        &self,
         state: &ClusterState,
         facts: &Facts,
-        source: &Instance,
-        creation: &create::Plan,
-    ) -> Result<Option<Self>, Fault> {
+        clone: &Instance,
+        node: &Node,
+    ) -> Result<Content, Fault> {
+        let source = &self.instance;
         let template = source.disk_template;
-        if !holds_data(template) {
-            return Ok(None);
+        if !inheritance::holds_data(template) {
+            return Ok(Content::Empty);
         }
-        let origin = choose_origin(op, state, facts, source, &creation.instance)?;
+        let origin = choose_origin(&self.op, state, facts, source, clone)?;
         let source_node: &Node = guest::primary(state, source)?;
         // Only a node that uses this storage itself is known to reach it.
         let is_reachable = template.is_reachable_everywhere()
             && template.has_snapshots()
-            && template == creation.instance.disk_template
-            && source_node.group == creation.node.group;
-        let reader = if is_reachable { &creation.node } else { source_node };
-        Ok(Some(Self {
-            source: source.clone(),
-            reader: reader.clone(),
-            origin,
-            wipes: creation.wipes_disks,
-        }))
+            && template == clone.disk_template
+            && source_node.group == node.group;
+        let reader = if is_reachable { node } else { source_node };
+        let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
+        let filling = Filling { source: source.clone(), reader: reader.clone(), origin, wipes };
+        Ok(Content::Clone(Box::new(filling)))
     }
+}
 
+impl Filling {
     fn version(&self) -> DiskVersion {
         match &self.origin {
             Origin::Disks => DiskVersion::Current,
@@ -197,7 +253,8 @@ impl Filling {
             let name = format!("release disk {} of the source", from.index);
             closes.push(Step::new(name, self.close_action(&from)).may_fail());
         }
-        let steps = match &self.origin {
+        let mut fault = None;
+        let mut steps = match &self.origin {
             Origin::Disks => {
                 let mut steps = Replicas::for_node(&self.source, node).wrap_in_promotion(copies);
                 steps.extend(closes);
@@ -207,7 +264,9 @@ impl Filling {
             Origin::Snapshot(_) => [copies, closes].concat(),
             Origin::OwnSnapshot(plan) => {
                 let records = done.get(n_before..).unwrap_or_default();
-                return own_snapshot_steps(plan, copies, closes, records);
+                let steps;
+                (steps, fault) = own_snapshot_steps(plan, copies, closes, records);
+                steps
             }
             Origin::Capture(pairs) => {
                 let instance = self.source.uuid;
@@ -221,7 +280,11 @@ impl Filling {
                 [vec![take], copies, closes, vec![remove]].concat()
             }
         };
-        (steps, None)
+        // Other jobs can use the nodes during the copy.
+        if let Some(first) = steps.first_mut() {
+            first.keeps = Some(kept_locks(clone, false));
+        }
+        (steps, fault)
     }
 
     /// Returns the steps that write to the clone's disks.

@@ -1,31 +1,32 @@
-//! The initial content of a new instance's disks: an image, an OS, both, or nothing.
+//! Installs an image, an OS, or both.
 
-use gantry_engine::state::ClusterState;
 use gantry_model::config::images::{image_name_of, is_download};
-use gantry_model::config::{Instance, Node};
+use gantry_model::config::os::OsScript;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::Step;
 use gantry_model::opcodes::InstanceCreate;
-use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
+use gantry_model::rpc::facts::{FactQuery, TypedQuery};
 
-use super::disks;
-use super::import::is_import;
+use super::Source;
 use crate::instance::checks::osparams::{OsParams, check_image};
-use crate::os::OsScripts;
+use crate::instance::create::{Plan, kept_locks};
+use crate::steps::guest;
+use crate::steps::imaging::InstallImage;
+use crate::steps::mirror::Replicas;
 use crate::steps::os_parameters::OS_IMAGE;
-use crate::{os, wrong_input};
+use crate::wrong_input;
 
-pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
+/// Checks that there is something to install, and no image if nothing is installed.
+pub(super) fn check_arguments(
+    op: &InstanceCreate,
+    source: &Source,
+    params: &OsParams<'_>,
+) -> Result<(), Fault> {
     let refuse = |text: String| Err(wrong_input(text));
-    let params = OsParams::new(&op.osparams, &op.osparams_private, &op.osparams_secret);
-    if is_import(op) {
-        if op.profile.is_some() || op.boot_cdrom {
-            return refuse("profile and boot_cdrom need mode create".to_owned());
-        }
-        return params.check();
-    }
-    let image = requested_image(op);
+    let installs = matches!(source, Source::Install);
+    let image = op.osparams.get(OS_IMAGE);
     let os = op.os_type.as_deref().unwrap_or_default();
-    if os.is_empty() && image.is_none() && should_install(op) && !op.forthcoming {
+    if os.is_empty() && image.is_none() && installs && !op.forthcoming {
         let typo =
             op.osparams.keys().next().map(|name| format!(" (not {name})")).unwrap_or_default();
         return refuse(format!(
@@ -34,7 +35,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         ));
     }
     params.check().and_then(|()| params.check_allowed_for_os(os))?;
-    if image_name_of(os).is_some() && should_install(op) && op.disks.is_empty() {
+    if image_name_of(os).is_some() && installs && op.disks.is_empty() {
         return refuse(format!("{os} needs a disk to copy it to"));
     }
     match image {
@@ -44,60 +45,37 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         }
         _ if op.no_install => refuse(format!("{OS_IMAGE} and no-install cannot be used together")),
         _ if op.disks.is_empty() => refuse(format!("{OS_IMAGE} needs a disk to copy it to")),
-        _ if disks::is_adoption(op) => {
+        _ if matches!(source, Source::Adopt) => {
             refuse(format!("{OS_IMAGE} would overwrite the disks that are adopted"))
         }
         Some(location) => check_image(location),
     }
 }
 
-/// Returns the image to write. An import keeps the parameter for a reinstall, but does not use it.
-fn requested_image(op: &InstanceCreate) -> Option<&String> {
-    op.osparams.get(OS_IMAGE).filter(|_| !is_import(op))
+pub(super) fn image_query(op: &InstanceCreate) -> Option<FactQuery> {
+    let path = op.osparams.get(OS_IMAGE).filter(|location| !is_download(location))?;
+    Some(TypedQuery::image(path).into())
 }
 
-/// Whether anything is installed on the disks. If not, the instance's OS is only a label.
-pub(super) fn should_install(op: &InstanceCreate) -> bool {
-    !op.no_install && !disks::is_adoption(op) && !is_import(op)
-}
-
-pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
-    let os = op.os_type.as_deref().unwrap_or_default();
-    !op.no_install
-        && !disks::is_adoption(op)
-        && os::has_scripts(os, op.disk_template, op.disks.len())
-}
-
-/// Returns the OS scripts that install or import the instance. An import needs no helper guest.
-pub(super) fn plan_scripts(
-    op: &InstanceCreate,
-    state: &ClusterState,
-    facts: &Facts,
-    instance: &Instance,
-    node: &Node,
-) -> Result<Option<OsScripts>, Fault> {
-    if !runs_scripts(op) {
-        return Ok(None);
+/// Returns the steps that write `image` to the first disk, and then run the OS scripts.
+pub(super) fn steps(plan: &Plan, image: Option<&InstallImage>) -> Vec<Step> {
+    let Plan { instance, node, scripts, .. } = plan;
+    let mut steps = Vec::new();
+    if let Some((image, disk)) = image.zip(instance.disks.first()) {
+        let keep = |step: Step| step.keep_locks(kept_locks(instance, true));
+        steps.extend(image.preparation_steps().into_iter().map(keep));
+        let volume = instance.volume(disk, node.uuid);
+        let message = guest::imaging_message(instance, node, disk);
+        let write = keep(image.write_step(node.uuid, volume.clone()))
+            .with_message(format!("* imaging instance disks...\n{message}"));
+        steps
+            .extend(Replicas::from_volumes(vec![volume], node.uuid).wrap_in_promotion(vec![write]));
     }
-    let timeouts =
-        (!is_import(op)).then_some([op.helper_startup_timeout.0, op.helper_shutdown_timeout.0]);
-    OsScripts::for_install(
-        state,
-        facts,
-        instance,
-        node,
-        &op.osparams_secret,
-        op.force_variant,
-        timeouts,
-    )
-    .map(Some)
-}
-
-/// Returns the queries for the primary node.
-pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
-    // A clone keeps the parameter for a reinstall, and its node need not have the image.
-    let image = requested_image(op)
-        .filter(|location| !op.no_install && !is_download(location))
-        .map(|path| TypedQuery::image(path).into());
-    image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))
+    if let Some(scripts) = scripts {
+        steps.extend(scripts.run_steps(OsScript::Create, |step| {
+            let message = "* running the instance OS create scripts...";
+            step.keep_locks(kept_locks(instance, false)).with_message(message)
+        }));
+    }
+    steps
 }

@@ -4,16 +4,15 @@
 //! or a cancellation removes the instance, and no guest ever starts from incomplete disks.
 
 use gantry_model::config::Disk;
-use gantry_model::config::backups::{BackupId, Repository};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::names::InstanceName;
 use gantry_model::params::{HvParams, SecurityModel};
 use gantry_model::rpc::calls::{BackupAction, LiveRestore, LiveStage};
 use uuid::Uuid;
 
-use super::{Plan, begin_first_run_step};
+use super::Restore;
+use crate::instance::create::{Plan, begin_first_run_step};
 use crate::repository::RepositoryTask;
 use crate::steps::guest;
 use crate::wrong_input;
@@ -26,7 +25,7 @@ pub(super) fn is_restored_live(disk: &Disk) -> bool {
 
 /// Checks that a live restore is possible. QEMU must open the disks as files or devices on the
 /// node, because the daemon writes to them too.
-pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
+pub(crate) fn check(plan: &Plan) -> Result<(), Fault> {
     let problem = match &plan.spec.hvparams {
         _ if !plan.instance.disks.iter().any(is_restored_live) => "no disks",
         HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough() => "SCSI passthrough",
@@ -42,20 +41,13 @@ pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
     Err(wrong_input(format!("live: a guest cannot start during its restore with {problem}")))
 }
 
-/// Returns the steps of a live restore from backup `id` of the instance `name`. `add` is the step
-/// that adds the instance, and `dumps` names the source in the backup for each disk.
-pub(super) fn steps(
-    plan: &Plan,
-    add: Step,
-    repository: &Repository,
-    name: &InstanceName,
-    id: BackupId,
-    dumps: &[Option<String>],
-    done: &[StepRecord],
-) -> Vec<Step> {
+/// Returns the steps of a live restore, beginning with `add`, which adds the instance.
+pub(crate) fn steps(restore: &Restore, plan: &Plan, add: Step, done: &[StepRecord]) -> Vec<Step> {
+    let id = restore.id;
     let instance = &plan.instance;
     let node = plan.node.uuid;
-    let live_disks = instance.disks.iter().zip(dumps).filter(|(disk, _)| is_restored_live(disk));
+    let live_disks =
+        instance.disks.iter().zip(&restore.dumps.files).filter(|(disk, _)| is_restored_live(disk));
     let live_disks: Vec<_> =
         live_disks.filter_map(|(disk, from)| Some((from.clone()?, disk))).collect();
     let task = |number: u128, stage, words: [&str; 2]| {
@@ -64,7 +56,7 @@ pub(super) fn steps(
         let live = LiveRestore {
             instance: instance.uuid,
             hypervisor: instance.hypervisor(),
-            name: name.clone(),
+            name: restore.instance.clone(),
             id,
             disks: disks.collect(),
             stage,
@@ -72,7 +64,7 @@ pub(super) fn steps(
         let work = Uuid::from_u128(instance.uuid.0.as_u128() ^ number);
         let action = BackupAction::Live(Box::new(live));
         let [step_name, message] = words.map(str::to_owned);
-        RepositoryTask::new(node, work, repository, action, step_name, message).steps(done)
+        RepositoryTask::new(node, work, &restore.repository, action, step_name, message).steps(done)
     };
     let remove = StepAction::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
     let mut steps = vec![
