@@ -6,7 +6,7 @@ use std::path::Path;
 use gantry_model::config::{DiskTemplate, JobPlacement};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::opcodes::{
-    ClusterSetParams, ClusterVerifyGroup, DiskRequest, GroupRename, GroupSetParams,
+    ClusterSetParams, ClusterVerifyGroup, Compression, DiskRequest, GroupRename, GroupSetParams,
     InstanceActivateDisks, InstanceCreate, InstanceFailover, InstanceGrowDisk, InstanceMigrate,
     InstanceMove, InstanceReboot, InstanceRemove, InstanceReplaceDisks, InstanceSetParams,
     InstanceShutdown, InstanceStartup, NodeRemove, NodeSetParams, RebootType, ReplaceMode,
@@ -145,7 +145,7 @@ pub fn move_to(name: &str, machine: MachineNumber) -> InstanceMove {
         instance_name: instance_name(name),
         target_node: node_name(machine),
         live: false,
-        compress: "none".to_owned(),
+        compress: Compression::None,
         shutdown_timeout: SHUTDOWN_TIMEOUT.into(),
         ignore_ipolicy: false,
     }

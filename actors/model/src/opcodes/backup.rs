@@ -1,5 +1,8 @@
 //! Opcodes on exports. An import is a mode of `OP_INSTANCE_CREATE`.
 
+use std::fmt;
+use std::str::FromStr;
+
 use serde::{Deserialize, Serialize};
 
 use super::SHUTDOWN_TIMEOUT;
@@ -14,7 +17,7 @@ opcode! {
         /// The node that keeps the export.
         target_node: NodeName as Existing,
         /// `none`, or one of the cluster's compression tools, for the transfer to that node.
-        compress: String = "none".to_owned(),
+        compress: Compression,
         /// Shut the guest down until its disks are captured.
         shutdown: bool = true,
         /// How long the guest may take to shut down.
@@ -98,3 +101,38 @@ pub enum CreateMode {
     /// From a backup. Not in Ganeti.
     Restore,
 }
+
+/// How data are compressed on their way to another node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Compression {
+    #[default]
+    None,
+    Gzip,
+    GzipFast,
+    GzipSlow,
+    /// A program that Ganeti could run. The job refuses it.
+    Other(String),
+}
+
+impl FromStr for Compression {
+    type Err = std::convert::Infallible;
+
+    fn from_str(tool: &str) -> Result<Self, Self::Err> {
+        let mut known = [Self::None, Self::Gzip, Self::GzipFast, Self::GzipSlow].into_iter();
+        Ok(known.find(|known| known.to_string() == tool).unwrap_or(Self::Other(tool.to_owned())))
+    }
+}
+
+impl fmt::Display for Compression {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::None => "none",
+            Self::Gzip => "gzip",
+            Self::GzipFast => "gzip-fast",
+            Self::GzipSlow => "gzip-slow",
+            Self::Other(tool) => tool,
+        })
+    }
+}
+
+crate::text::as_text!(Compression);

@@ -112,7 +112,7 @@ opcode! {
         /// Keep the guest running. Otherwise it is stopped during the copy.
         live: bool,
         /// `none`, or one of the cluster's compression tools.
-        compress: String = "none".to_owned(),
+        compress: super::Compression,
         /// How long its guest may take to shut down.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
         /// Do it even if the policy of the node's group does not allow the instance.

@@ -110,6 +110,7 @@ fields! {
     NicRequest: "an interface with mac, ip, ip6, name, network, mode, link and vlan", such as {};
     super::CreateMode: "create, import, remote-import or restore",
         such as "create", else Self::Create;
+    super::Compression: "text", such as "gzip", else Self::None;
     RebootType: "soft, hard or full", such as "hard";
     ReplaceMode: "replace_on_primary, replace_on_secondary, replace_new_secondary or replace_auto",
         such as "replace_auto";

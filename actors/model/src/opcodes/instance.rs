@@ -102,7 +102,7 @@ opcode! {
         /// The id of the backup; `None` is the latest.
         backup: Option<String>,
         /// `none`, or one of the cluster's compression tools, for the transfer from `src_node`.
-        compress: String = "none".to_owned(),
+        compress: super::Compression,
         /// Do not store parameters of the export that equal the cluster's defaults.
         identify_defaults: bool,
         /// Leave out the interfaces of the export. Not in Ganeti.
@@ -270,7 +270,7 @@ impl InstanceCreate {
             src_path: None,
             repository: None,
             backup: None,
-            compress: "none".to_owned(),
+            compress: super::Compression::None,
             identify_defaults: false,
             no_nics: false,
             keep_identity: None,

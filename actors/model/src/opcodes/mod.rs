@@ -32,7 +32,7 @@ mod tags;
 mod test;
 mod verify;
 
-pub use backup::{BackupExport, BackupPrepare, BackupQuery, BackupRemove, CreateMode};
+pub use backup::{BackupExport, BackupPrepare, BackupQuery, BackupRemove, Compression, CreateMode};
 pub use clone::InstanceClone;
 pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,

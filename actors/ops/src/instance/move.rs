@@ -14,7 +14,7 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::InstanceMove;
+use gantry_model::opcodes::{Compression, InstanceMove};
 use gantry_model::rpc::calls::DiskGrow;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
@@ -89,7 +89,7 @@ fn find_instance_and_target<'a>(
 }
 
 fn parse_compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
-    if op.live && op.compress != "none" {
+    if op.live && op.compress != Compression::None {
         Err(wrong_input("compress: a live move cannot be compressed"))
     } else {
         crate::steps::exports::compression_level(&op.compress, state)

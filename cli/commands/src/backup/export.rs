@@ -10,7 +10,7 @@ use gantry_framework::jobs::run_one;
 use gantry_framework::options::JobArgs;
 use gantry_framework::parse::duration::{parse_duration, parse_seconds};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::BackupExport;
+use gantry_model::opcodes::{BackupExport, Compression};
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 
@@ -48,7 +48,7 @@ pub(crate) struct Args {
     include_private: bool,
     /// Compress the data on their way, for slow networks: gzip, gzip-fast or gzip-slow
     #[arg(long, value_name = "TOOL", default_value = "none")]
-    transport_compression: String,
+    transport_compression: Compression,
     /// Remove the instance after the export
     #[arg(long)]
     remove_instance: bool,

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_model::names::NodeName;
-use gantry_model::opcodes::{CreateMode, InstanceCreate};
+use gantry_model::opcodes::{Compression, CreateMode, InstanceCreate};
 
 use super::identity::IdentityArg;
 use crate::instance::NewInstanceArgs;
@@ -24,7 +24,7 @@ pub(crate) struct Args {
     src_dir: Option<String>,
     /// Compress the data on their way, for slow networks: gzip, gzip-fast or gzip-slow
     #[arg(long, value_name = "TOOL", default_value = "none")]
-    compress: String,
+    compress: Compression,
     /// Do not store parameters of the export that equal the cluster's defaults
     #[arg(long)]
     identify_defaults: bool,

@@ -26,6 +26,7 @@ use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::ids::JobId;
 use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::Compression;
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 use serde_json::json;
@@ -94,7 +95,7 @@ pub(crate) struct Args {
     ignore_ipolicy: bool,
     /// Compress the data on their way, for slow networks: gzip, gzip-fast or gzip-slow
     #[arg(long, value_name = "TOOL", default_value = "none")]
-    compress: String,
+    compress: Compression,
     /// Time for the guest to shut down
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
     shutdown_timeout: Millis,

@@ -7,7 +7,7 @@ use gantry_framework::jobs::{run_one, run_with_follow_ups};
 use gantry_framework::options::JobArgs;
 use gantry_framework::parse::duration::parse_duration;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::{InstanceMove, InstanceRelocate};
+use gantry_model::opcodes::{Compression, InstanceMove, InstanceRelocate};
 use gantry_model::units::Millis;
 
 /// Copy an instance and its disks to other nodes
@@ -32,7 +32,7 @@ pub(crate) struct Args {
     live: bool,
     /// Compress the data on their way, for slow networks: gzip, gzip-fast or gzip-slow
     #[arg(long, value_name = "TOOL", default_value = "none", conflicts_with = "live")]
-    compress: String,
+    compress: Compression,
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
@@ -53,7 +53,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let Args { instance_name, node, live, compress, force, ignore_ipolicy, job, .. } = args;
     let (target_node, snode) = match &node[..] {
         [primary] => (primary.clone(), None),
-        [_, _] if ignore_ipolicy || compress != "none" => {
+        [_, _] if ignore_ipolicy || compress != Compression::None => {
             let text = "--ignore-ipolicy and --compress only work with one node";
             return Err(CommandError::argument(text));
         }

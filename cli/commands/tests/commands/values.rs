@@ -52,7 +52,9 @@ impl ValueSlot<'_> {
     /// Whether clap accepts any text and leaves validation to the command.
     fn accepts_any_text(&self) -> bool {
         let kind = self.arg.get_value_parser().type_id();
-        [TypeId::of::<String>(), TypeId::of::<OsString>(), TypeId::of::<PathBuf>()]
+        // As in Ganeti, only the job refuses an unknown compression tool.
+        let tool = TypeId::of::<gantry_model::opcodes::Compression>();
+        [TypeId::of::<String>(), TypeId::of::<OsString>(), TypeId::of::<PathBuf>(), tool]
             .iter()
             .any(|text| kind == *text)
     }

@@ -19,7 +19,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepRecord};
-use gantry_model::opcodes::{CreateMode, InstanceCreate};
+use gantry_model::opcodes::{Compression, CreateMode, InstanceCreate};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
@@ -165,7 +165,7 @@ fn find_misplaced_field(op: &InstanceCreate) -> Option<&'static str> {
     let is_remote = op.mode == CreateMode::RemoteImport;
     let imports = op.mode != CreateMode::Create;
     let has_place = op.src_node.is_some() || op.src_path.is_some();
-    let compresses = op.compress != "none";
+    let compresses = op.compress != Compression::None;
     let has_handshake = HANDSHAKE_KEYS.map(|key| op.source_handshake.contains(key));
     Some(if has_handshake != [is_remote; 4] {
         "mode remote-import and source_handshake, with node, address, authority and secret, need \

@@ -3,7 +3,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
 use gantry_model::opcodes::{
-    InstanceFailover, InstanceMigrate, InstanceMove, OpCode, SHUTDOWN_TIMEOUT,
+    Compression, InstanceFailover, InstanceMigrate, InstanceMove, OpCode, SHUTDOWN_TIMEOUT,
 };
 use gantry_model::params::ParamRef;
 use gantry_model::units::Millis;
@@ -28,7 +28,7 @@ pub(crate) fn move_opcode(
             instance_name,
             target_node: target,
             live: is_live,
-            compress: "none".to_owned(),
+            compress: Compression::None,
             shutdown_timeout: SHUTDOWN_TIMEOUT,
             ignore_ipolicy: false,
         });

@@ -4,21 +4,24 @@ pub(crate) mod ini;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
+use gantry_model::opcodes::Compression;
 
 use crate::steps::guest;
 use crate::wrong_input;
 
 /// The deflate level that Ganeti's compression tool of this name uses.
-pub(crate) fn compression_level(tool: &String, state: &ClusterState) -> Result<u8, Fault> {
+pub(crate) fn compression_level(tool: &Compression, state: &ClusterState) -> Result<u8, Fault> {
     let allowed = &guest::cluster(state)?.settings.compression_tools;
-    let problem = match tool.as_str() {
-        "none" => return Ok(0),
-        _ if !allowed.contains(tool) => {
+    let problem = match tool {
+        Compression::None => return Ok(0),
+        _ if !allowed.contains(&tool.to_string()) => {
             format!("{tool} is not among the cluster's compression tools ({})", allowed.join(", "))
         }
-        "gzip" | "gzip-fast" => return Ok(1),
-        "gzip-slow" => return Ok(6),
-        _ => format!("Gantry does not run {tool}; use gzip, gzip-fast or gzip-slow"),
+        Compression::Gzip | Compression::GzipFast => return Ok(1),
+        Compression::GzipSlow => return Ok(6),
+        Compression::Other(_) => {
+            format!("Gantry does not run {tool}; use gzip, gzip-fast or gzip-slow")
+        }
     };
     Err(wrong_input(format!("compress: {problem}")))
 }

@@ -9,7 +9,9 @@ use gantry_model::config::metadata::NIC_PREFIX;
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::ids::JobId;
 use gantry_model::names::{ClusterName, InstanceName, NodeName};
-use gantry_model::opcodes::{CreateMode, InstanceCreate, NicRequest, SHUTDOWN_TIMEOUT};
+use gantry_model::opcodes::{
+    Compression, CreateMode, InstanceCreate, NicRequest, SHUTDOWN_TIMEOUT,
+};
 use gantry_model::params::{BackendOverrides, HvOverrides, PrivateParams, RawHvParams};
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
@@ -48,7 +50,7 @@ pub struct MoveOptions {
     /// Whether to move an instance even if it violates the destination's instance policy.
     pub ignore_ipolicy: bool,
     /// The compression on the network: `none`, `gzip`, `gzip-fast` or `gzip-slow`.
-    pub compress: String,
+    pub compress: Compression,
     /// How long each guest may take to shut down before it is killed.
     pub shutdown_timeout: Millis,
     /// Whether to keep the original, marked offline, instead of removing it.
@@ -71,7 +73,7 @@ impl Default for MoveOptions {
             os_parameters: BTreeMap::new(),
             private_os_parameters: PrivateParams::default(),
             ignore_ipolicy: false,
-            compress: "none".to_owned(),
+            compress: Compression::None,
             shutdown_timeout: SHUTDOWN_TIMEOUT.0,
             keep_source: false,
             jobs: JobOptions::default(),

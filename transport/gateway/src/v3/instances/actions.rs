@@ -6,7 +6,7 @@ use gantry_api as api;
 use gantry_client::views::InstanceView;
 use gantry_model::config::AdminState;
 use gantry_model::opcodes::{
-    InstanceClone, InstanceFailover, InstanceMigrate, InstanceMove, InstanceReboot,
+    Compression, InstanceClone, InstanceFailover, InstanceMigrate, InstanceMove, InstanceReboot,
     InstanceReinstall, InstanceRemove, InstanceRename, InstanceShutdown, InstanceStartup,
     RebootType, SHUTDOWN_TIMEOUT,
 };
@@ -94,7 +94,7 @@ pub(crate) async fn migrate(call: Arc<Call>, request: api::Migration) -> Opcodes
             instance_name: instance.name,
             target_node: target_node.ok_or_else(missing)?,
             live: !is_stopped,
-            compress: "none".to_owned(),
+            compress: Compression::None,
             shutdown_timeout: SHUTDOWN_TIMEOUT,
             ignore_ipolicy: false,
         })
