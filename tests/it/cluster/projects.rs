@@ -28,7 +28,7 @@ async fn with_shop(seed: u64) -> SimCluster {
 }
 
 fn in_shop(op: InstanceCreate) -> OpRequest {
-    InstanceCreate { settings: Some([("project".into(), "shop".into())].into()), ..op }.into()
+    InstanceCreate { settings: Some([("project", "shop")].into_iter().collect()), ..op }.into()
 }
 
 /// Submits six creations. Those on different nodes share no lock.

@@ -15,8 +15,10 @@ const SECOND: MachineNumber = MachineNumber(2);
 async fn with_db_and_app() -> SimCluster {
     let cluster = SimCluster::new(1, 2).await;
     let settings = [("start_order", "1"), ("start_delay", "40")];
-    let settings = settings.map(|(name, text)| (name.to_owned(), text.to_owned()));
-    let db = InstanceCreate { settings: Some(settings.into()), ..ops::create("db", SECOND) };
+    let db = InstanceCreate {
+        settings: Some(settings.into_iter().collect()),
+        ..ops::create("db", SECOND)
+    };
     cluster.client().run_ok(db).await;
     cluster.client().run_ok(ops::create("app", FIRST)).await;
     // Leaves time for the reports, on which the watcher and the workflow rely.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gantry_client::Client;
 use gantry_model::accounts::UserName;
+use gantry_model::config::SettingChanges;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::plan::ChangedObject;
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
@@ -170,9 +171,7 @@ fn find_membership(call: &Call, op: &OpCode) -> ApiResult<Option<(ProjectName, U
         return Ok(None);
     };
     let project = match op {
-        OpCode::InstanceCreate(op) => {
-            op.settings.as_ref().and_then(|settings| settings.get("project")?.parse().ok())
-        }
+        OpCode::InstanceCreate(op) => op.settings.as_ref().and_then(SettingChanges::project),
         _ => call.subject.as_ref().and_then(|subject| subject.project.clone()),
     };
     let membership = project.and_then(|project| {

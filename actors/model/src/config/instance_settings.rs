@@ -31,6 +31,9 @@ const START_DELAYS_S: RangeInclusive<u32> = 0..=3600;
 /// manual snapshots, and for the new one that is taken before an old one is removed.
 const KEPT_SNAPSHOTS_MAX: u32 = 48;
 
+/// The name of [`InstanceSettings::project`].
+const PROJECT: &str = "project";
+
 /// How an instance is operated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -86,6 +89,48 @@ impl Default for SnapshotPolicy {
     fn default() -> Self {
         let keep = Retention { last: 7, ..Retention::default() };
         Self { schedule: None, keep, time_zone: TimeZoneName::default() }
+    }
+}
+
+/// The settings that an opcode sets, each in its text form. The logical unit checks them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(transparent)]
+pub struct SettingChanges(BTreeMap<String, String>);
+
+impl SettingChanges {
+    /// Puts an instance into a project.
+    #[must_use]
+    pub fn for_project(project: &ProjectName) -> Self {
+        Self::from_iter([(PROJECT, project.as_str())])
+    }
+
+    /// The project that the instance is put into. `None` also if its name is not valid.
+    #[must_use]
+    pub fn project(&self) -> Option<ProjectName> {
+        let mut settings = InstanceSettings::default();
+        settings.set(PROJECT, self.0.get(PROJECT)?).ok()?;
+        settings.project
+    }
+
+    /// The names and texts, sorted by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, text)| (name.as_str(), text.as_str()))
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// Adds or replaces the change of one setting.
+    pub fn insert(&mut self, name: &str, text: String) {
+        self.0.insert(name.to_owned(), text);
+    }
+}
+
+impl<N: Into<String>, T: Into<String>> FromIterator<(N, T)> for SettingChanges {
+    fn from_iter<I: IntoIterator<Item = (N, T)>>(changes: I) -> Self {
+        Self(changes.into_iter().map(|(name, text)| (name.into(), text.into())).collect())
     }
 }
 
@@ -173,7 +218,7 @@ impl InstanceSettings {
             ("limit_disk_write_iops", limits.disk_write_iops.to_string()),
             ("limit_net_in", format_bytes(limits.net_in_bytes)),
             ("limit_net_out", format_bytes(limits.net_out_bytes)),
-            ("project", or_none(project.as_ref().map(ProjectName::to_string))),
+            (PROJECT, or_none(project.as_ref().map(ProjectName::to_string))),
         ]
     }
 
@@ -200,8 +245,8 @@ impl InstanceSettings {
             "limit_disk_write_iops" => self.limits.disk_write_iops = parse_request_rate(text)?,
             "limit_net_in" => self.limits.net_in_bytes = parse_byte_rate(text)?,
             "limit_net_out" => self.limits.net_out_bytes = parse_byte_rate(text)?,
-            "project" if text == "none" => self.project = None,
-            "project" => self.project = Some(text.parse().map_err(|_| AllowedValues::Project)?),
+            PROJECT if text == "none" => self.project = None,
+            PROJECT => self.project = Some(text.parse().map_err(|_| AllowedValues::Project)?),
             _ => unreachable!("setting {name} has a row but no parser"),
         }
         Ok(())

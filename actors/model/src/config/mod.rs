@@ -50,7 +50,7 @@ pub use disk::{
 pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
 pub use instance::{AdminState, Forthcoming, GuestSpec, Instance, OpenMigration};
 pub use instance_settings::{
-    AllowedValues, InstanceSettings, SettingError, SnapshotPolicy, StartOrder,
+    AllowedValues, InstanceSettings, SettingChanges, SettingError, SnapshotPolicy, StartOrder,
 };
 pub use master_ip::{InvalidMasterIp, MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings};
 pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};

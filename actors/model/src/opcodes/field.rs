@@ -18,7 +18,8 @@ use super::{
 };
 use crate::config::{
     Address, AddressRange, AllocPolicy, DiskTemplate, GroupPolicyChange, JobPlacement, JoinOptions,
-    MacPrefix, MasterIpChoice, NicMode, NicOverrides, NodeChange, OrNone, PolicyChange, Subnet,
+    MacPrefix, MasterIpChoice, NicMode, NicOverrides, NodeChange, OrNone, PolicyChange,
+    SettingChanges, Subnet,
 };
 use crate::ids::{GroupUuid, NodeUuid};
 use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
@@ -122,6 +123,7 @@ fields! {
     StorageKind: "file, sharedfile, lvm-pv or lvm-vg", such as "lvm-vg";
     RawHvParams: "an object of parameters", such as {}, else Self::default();
     BackendOverrides: "an object of backend parameters", such as {}, else Self::default();
+    SettingChanges: "an object, each value text", such as { "notes": "a" };
     DefaultsChange: "hypervisors with an object of parameters", such as {};
     NicOverrides: "an object with mode, link and vlan", such as {};
     PolicyChange: "an object as in the policy of a cluster", such as {};
@@ -340,6 +342,15 @@ impl Role<Option<BTreeMap<String, String>>> for Typed {
         name: &'static str,
     ) -> Result<Option<Option<BTreeMap<String, String>>>, OpJsonError> {
         fields.take_changed_parameters(name).map(Some)
+    }
+}
+
+impl Role<Option<SettingChanges>> for Typed {
+    fn read(
+        fields: &mut GanetiFields,
+        name: &'static str,
+    ) -> Result<Option<Option<SettingChanges>>, OpJsonError> {
+        Ok(Some(fields.take_changed_parameters(name)?.map(SettingChanges::from_iter)))
     }
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::declare::opcode;
 use super::devices::{DeviceChange, DiskRequest, DiskValues, NicRequest};
-use crate::config::DiskTemplate;
+use crate::config::{DiskTemplate, SettingChanges};
 use crate::names::{GroupName, InstanceName, NodeName};
 use crate::params::{
     BackendOverrides, HypervisorKind, MigrationMode, PrivateParams, RawHvParams, SecretParams,
@@ -76,7 +76,7 @@ opcode! {
         /// The initial tags.
         tags: Vec<String>,
         /// Settings such as `protected`, `notes` and `start_order`. Not in Ganeti.
-        settings: Option<BTreeMap<String, String>> as Typed,
+        settings: Option<SettingChanges> as Typed,
         /// The network interfaces to create.
         nics: Vec<NicRequest>,
         /// Refuse an address that another interface on the same link has.
@@ -433,7 +433,7 @@ opcode! {
         /// Whether the instance must not be started.
         offline: Option<bool>,
         /// Settings such as `protected` and `notes`; `default` resets one. Not in Ganeti.
-        settings: Option<BTreeMap<String, String>> as Typed,
+        settings: Option<SettingChanges> as Typed,
         /// Give the display of a stopped instance another TCP port.
         new_display_port: bool,
         /// Record another primary node for a stopped instance. No data is copied.

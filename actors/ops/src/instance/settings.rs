@@ -3,9 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-
-use gantry_model::config::{DiskTemplate, Instance, InstanceSettings};
+use gantry_model::config::{DiskTemplate, Instance, InstanceSettings, SettingChanges};
 use gantry_model::errors::Fault;
 use gantry_model::params::{HvParams, HypervisorKind};
 
@@ -26,9 +24,9 @@ pub(crate) fn check_unprotected(instance: &Instance, attempt: &str) -> Result<()
 /// Returns `settings` with the changes of an opcode. Fails with `WrongInput` if one is invalid.
 pub(crate) fn with_changes(
     mut settings: InstanceSettings,
-    changes: Option<&BTreeMap<String, String>>,
+    changes: Option<&SettingChanges>,
 ) -> Result<InstanceSettings, Fault> {
-    for (name, text) in changes.into_iter().flatten() {
+    for (name, text) in changes.into_iter().flat_map(SettingChanges::iter) {
         settings.set(name, text).map_err(|error| wrong_input(format!("settings: {error}")))?;
     }
     Ok(settings)

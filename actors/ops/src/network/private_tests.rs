@@ -338,7 +338,7 @@ fn with_owner() -> Fixture {
 }
 
 fn create_in_project(project: &str) -> InstanceCreate {
-    let settings = Some([("project".to_owned(), project.to_owned())].into());
+    let settings = Some([("project", project)].into_iter().collect());
     InstanceCreate { settings, ..create_instance("web1", json!({ "network": "lab" })) }
 }
 

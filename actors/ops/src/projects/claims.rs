@@ -1,9 +1,8 @@
 //! Derives what an opcode needs of a quota from the configuration that its steps lead to.
 
-use std::collections::BTreeMap;
-
 use gantry_engine::state::ClusterState;
 use gantry_model::accounts::QuotaClaim;
+use gantry_model::config::SettingChanges;
 use gantry_model::errors::Fault;
 use gantry_model::jobs::steps::PlanRecord;
 use gantry_model::names::InstanceName;
@@ -36,8 +35,8 @@ fn may_add_to_project(op: &OpCode, state: &ClusterState) -> bool {
     let is_in_project = |name: &InstanceName| {
         state.find_instance(name.as_str()).is_ok_and(|instance| instance.settings.project.is_some())
     };
-    let sets_project = |settings: &Option<BTreeMap<String, String>>| {
-        settings.as_ref().is_some_and(|settings| settings.contains_key("project"))
+    let sets_project = |settings: &Option<SettingChanges>| {
+        settings.as_ref().and_then(SettingChanges::project).is_some()
     };
     match op {
         OpCode::InstanceCreate(op) => sets_project(&op.settings),

@@ -11,7 +11,9 @@ use gantry_model::accounts::{Project, Right, UserName};
 use gantry_model::config::drills::drill_copy_name;
 use gantry_model::config::firewall::AntiSpoof;
 use gantry_model::config::images::image_name_of;
-use gantry_model::config::{AdminState, DiskTemplate, FirmwareDisk, Instance, cloud_init};
+use gantry_model::config::{
+    AdminState, DiskTemplate, FirmwareDisk, Instance, SettingChanges, cloud_init,
+};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::{InstanceName, ProjectName};
 use gantry_model::opcodes::{
@@ -174,11 +176,11 @@ impl Rules<'_> {
             }
         }
         check_names(op.beparams.rows().into_keys(), &BACKEND_PARAMETERS)?;
-        let mut settings = op.settings.clone().unwrap_or_default();
-        if settings.remove("project").as_deref() != Some(self.name.as_str()) {
+        let settings = op.settings.clone().unwrap_or_default();
+        if settings.project().as_ref() != Some(self.name) {
             return Err(forbidden(format!("the instance must be in project {}", self.name)));
         }
-        check_names(settings.keys(), &SETTINGS)?;
+        check_names(settings.names().filter(|name| *name != "project"), &SETTINGS)?;
         if op.os_type.is_some() || !op.osparams.is_empty() {
             self.check_os(op.os_type.as_deref().unwrap_or_default(), &op.osparams)?;
         }
@@ -241,7 +243,7 @@ impl Rules<'_> {
         if let Some(parameters) = &op.osparams {
             self.check_os(&instance.os, parameters)?;
         }
-        check_names(op.settings.iter().flat_map(BTreeMap::keys), &SETTINGS)?;
+        check_names(op.settings.iter().flat_map(SettingChanges::names), &SETTINGS)?;
         check_removals(op, instance)?;
         for change in op.nics.iter().filter(|change| change.action != DeviceAction::Remove) {
             check_appends(change.action, &change.device)?;

@@ -1,8 +1,6 @@
 //! The options for an instance's settings, which `add`, `import`, `restore` and `modify` share.
 
-use std::collections::BTreeMap;
-
-use gantry_model::config::{InstanceSettings, SettingError};
+use gantry_model::config::{InstanceSettings, SettingChanges, SettingError};
 
 const HEADING: &str = "Settings";
 
@@ -72,7 +70,7 @@ pub(super) struct InstanceSettingsArgs {
 
 impl InstanceSettingsArgs {
     /// The field `settings` of an opcode; `None` if no option was given.
-    pub(super) fn changes(&self) -> Option<BTreeMap<String, String>> {
+    pub(super) fn changes(&self) -> Option<SettingChanges> {
         let options = [
             ("project", &self.project),
             ("protected", &self.protected),
@@ -89,10 +87,8 @@ impl InstanceSettingsArgs {
             ("limit_net_in", &self.limit_net_in),
             ("limit_net_out", &self.limit_net_out),
         ];
-        let given: BTreeMap<String, String> = options
-            .into_iter()
-            .filter_map(|(name, text)| Some((name.to_owned(), text.clone()?)))
-            .collect();
-        (!given.is_empty()).then_some(given)
+        let given: SettingChanges =
+            options.into_iter().filter_map(|(name, text)| Some((name, text.clone()?))).collect();
+        (given != SettingChanges::default()).then_some(given)
     }
 }

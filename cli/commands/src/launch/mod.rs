@@ -19,7 +19,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::parse::size::parse_size;
 use gantry_model::config::cloud_init::{HOST_KEY_SEED, SSH_KEYS, USER_DATA};
 use gantry_model::config::images::Image;
-use gantry_model::config::{Cluster, DiskTemplate, NicMode, OrNone};
+use gantry_model::config::{Cluster, DiskTemplate, NicMode, OrNone, SettingChanges};
 use gantry_model::ids::NetworkUuid;
 use gantry_model::names::{InstanceName, NetworkName, NodeName, ProjectName};
 use gantry_model::opcodes::{
@@ -300,10 +300,7 @@ fn build_opcode(
             .then(|| (HOST_KEY_SEED.to_owned(), seed()))
             .into_iter()
             .collect(),
-        settings: args
-            .project
-            .as_ref()
-            .map(|name| [("project".to_owned(), name.to_string())].into()),
+        settings: args.project.as_ref().map(SettingChanges::for_project),
         pnode: args.node.clone(),
         name_check: false,
         ip_check: false,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_client::View;
+use gantry_model::config::SettingChanges;
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::{
     BackupCatalog, BackupCreate, BackupDrill, BackupProtect, BackupPrune, BackupRestoreDisks,
@@ -148,7 +149,7 @@ pub(crate) async fn restore_as_new(call: Arc<Call>, request: api::RestoreAsNew) 
         src_path: Some(original.into()),
         pnode: parse_optional("/node", request.node)?,
         nics: Vec::from_iter(changes_nics.then_some(new_mac)),
-        settings: project.map(|name| [("project".to_owned(), name.to_string())].into()),
+        settings: project.as_ref().map(SettingChanges::for_project),
         start: false,
         ..InstanceCreate::new(parse("/name", &request.name)?, template)
     })

@@ -56,3 +56,12 @@ fn an_invalid_value_is_refused_with_the_name_of_its_setting() {
         assert!(error.contains(name) && !error.contains(char::is_control), "{error:?}");
     }
 }
+
+#[test]
+fn only_a_real_name_puts_an_instance_into_a_project() {
+    let project = |text: &str| super::SettingChanges::from_iter([("project", text)]).project();
+    assert_eq!(project("shop"), "shop".parse().ok());
+    for text in ["none", "default", "a b"] {
+        assert_eq!(project(text), None, "{text}");
+    }
+}

@@ -53,7 +53,7 @@ pub(super) fn check_arguments(op: &InstanceCreate, source: &Source) -> Result<()
         "forthcoming and commit cannot be used together"
     } else if (op.forthcoming || op.commit) && !matches!(source, Source::Empty | Source::Install) {
         "forthcoming and commit cannot be used with an import or with adopt"
-    } else if op.forthcoming && op.settings.as_ref().is_some_and(|settings| !settings.is_empty()) {
+    } else if op.forthcoming && op.settings.iter().any(|settings| settings.names().count() > 0) {
         "settings: a forthcoming instance has none; give them with commit"
     } else {
         return Ok(());

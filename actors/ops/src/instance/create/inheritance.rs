@@ -101,7 +101,8 @@ impl Original {
 
 /// A creation that was completed from its original.
 pub(super) struct Inherited {
-    /// Except in a clone, `os_type` is only set if the OS is an image or its scripts fill the disks.
+    /// Except in a clone, `os_type` is only set if the OS is an image or its scripts fill the
+    /// disks.
     pub(super) op: InstanceCreate,
     os: String,
     old_name: InstanceName,
@@ -164,7 +165,7 @@ pub(super) fn for_drill(op: InstanceCreate, kind: HypervisorKind) -> Result<Inst
         no_nics: true,
         // The original's tags would give its users rights on the copy, and select it for schedules.
         tags: vec![DRILL_TAG.to_owned()],
-        settings: Some(settings.map(|(name, text)| (name.to_owned(), text.to_owned())).into()),
+        settings: Some(settings.into_iter().collect()),
         keep_identity: Some(false),
         ..op
     })

@@ -1,6 +1,6 @@
 //! Changes an instance's settings, and keeps the disks of a protected instance.
 
-use gantry_model::config::{AdminState, Cluster, Instance};
+use gantry_model::config::{AdminState, Cluster, Instance, SettingChanges};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{DeviceAction, InstanceSetParams};
 
@@ -41,11 +41,11 @@ pub(super) fn plan_changes(
     cluster: &Cluster,
     plan: &mut Plan,
 ) -> Result<(), Fault> {
-    for (name, text) in op.settings.iter().flatten() {
+    for (name, text) in op.settings.iter().flat_map(SettingChanges::iter) {
         plan.report_change(name, text.replace('\n', " "));
     }
     // Repeating a limit sends it again, which repairs a change that failed or was not hotplugged.
-    if op.settings.iter().flatten().any(|(name, _)| name.starts_with("limit_")) {
+    if op.settings.iter().flat_map(SettingChanges::names).any(|name| name.starts_with("limit_")) {
         plan.touched.push(LIMITS.to_owned());
         check_disk_limits(&plan.new, &cluster.hvparams_of(&plan.new))?;
     }

@@ -72,7 +72,7 @@ fn a_xen_guest_cannot_have_a_snapshot_schedule() {
 }
 
 fn create_stopped(limit: &str) -> InstanceCreate {
-    let settings = Some([(limit.to_owned(), "1M".to_owned())].into());
+    let settings = Some([(limit, "1M")].into_iter().collect());
     InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), start: false, settings, ..diskless() }
 }
 

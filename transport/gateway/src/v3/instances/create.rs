@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_model::config::images::{IMAGE_OS, image_name_of};
-use gantry_model::config::{DiskTemplate, NICS_MAX};
+use gantry_model::config::{DiskTemplate, NICS_MAX, SettingChanges};
 use gantry_model::names::{ImageName, ProjectName};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::params::{BackendOverrides, CDROM_PARAMS, EMPTY_DRIVE, GuestProfile};
@@ -68,7 +68,7 @@ pub(crate) async fn create(call: Arc<Call>, mut new: api::NewInstance) -> Opcode
         osparams: new.os_parameters,
         start,
         tags: new.tags,
-        settings: non_empty(settings),
+        settings: non_empty(settings).map(SettingChanges::from_iter),
         ..InstanceCreate::new(name, template)
     };
     if new.interfaces.len() > NICS_MAX {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_client::View;
+use gantry_model::config::SettingChanges;
 use gantry_model::opcodes::InstanceSetParams;
 use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;
@@ -60,7 +61,7 @@ pub(crate) async fn update(call: Arc<Call>, patch: api::InstancePatch) -> Opcode
         beparams: non_empty(backend),
         hvparams: non_empty(hypervisor),
         osparams: non_empty(patch.os_parameters),
-        settings: non_empty(settings),
+        settings: non_empty(settings).map(SettingChanges::from_iter),
         ..InstanceSetParams::new(name.clone())
     };
     let mut ops = Vec::from_iter((!op.changes_nothing()).then(|| op.into()));

@@ -36,14 +36,13 @@ pub(crate) fn for_clone(
     let mut settings = std::mem::take(&mut description.settings);
     settings.protected = false;
     settings.snapshots = Default::default();
-    let settings = settings.rows().into_iter().map(|(name, text)| (name.to_owned(), text));
     let mut requested = InstanceCreate {
         pnode: op.pnode.clone(),
         snode: op.snode.clone(),
         iallocator: op.iallocator.clone(),
         nics: op.nics.clone().unwrap_or_default(),
         no_nics: !has_nics(op),
-        settings: Some(settings.collect()),
+        settings: Some(settings.rows().into_iter().collect()),
         start: op.start,
         ignore_ipolicy: op.ignore_ipolicy,
         wait_for_sync: op.wait_for_sync,

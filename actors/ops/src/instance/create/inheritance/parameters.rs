@@ -1,7 +1,7 @@
 //! The parameters and settings that a new instance inherits.
 
 use gantry_model::config::description::InstanceDescription;
-use gantry_model::config::{Cluster, InstanceSettings};
+use gantry_model::config::{Cluster, InstanceSettings, SettingChanges};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{InstanceCreate, PARAMETER_DEFAULT};
 use gantry_model::params::{CLUSTER_ONLY_PARAMS, HvOverrides, ParameterSet as _, RawHvParams};
@@ -101,7 +101,7 @@ fn inherit_settings(original: &Original, new: &mut Inherited) {
     let op = &mut new.op;
     let mut inherited = Vec::new();
     for (name, text) in original.description.settings.rows() {
-        if op.settings.as_ref().is_some_and(|own| own.contains_key(name)) {
+        if op.settings.iter().flat_map(SettingChanges::names).any(|own| own == name) {
             continue;
         }
         let problem = match InstanceSettings::default().set(name, &text) {
@@ -113,7 +113,7 @@ fn inherit_settings(original: &Original, new: &mut Inherited) {
         if let Some(problem) = problem {
             new.warnings.push(format!(" - WARNING: Setting {name:?} is left out: {problem}"));
         } else {
-            op.settings.get_or_insert_default().insert(name.to_owned(), text);
+            op.settings.get_or_insert_default().insert(name, text);
             inherited.push(name);
         }
     }
