@@ -6,7 +6,8 @@
 
 pub(crate) mod backups;
 pub(crate) mod fencing;
-mod problems;
+mod overdue;
+mod problem;
 mod reconnect;
 pub(crate) mod snapshots;
 pub(crate) mod watcher;
@@ -16,10 +17,10 @@ pub use self::fencing::{
     FENCING_SOURCE, Fencing, FencingEffect, LeaseTimers, MISSED_POLLS_MAX,
     POLL_INTERVAL as FENCING_POLL_INTERVAL,
 };
-pub use self::problems::{TaskProblem, TaskSubject, TaskTrouble};
+pub use self::problem::{TaskProblem, TaskSubject, TaskTrouble};
 pub use self::reconnect::ReconnectScheduler;
-pub use self::snapshots::{has_active_snapshot_schedule, next_expired_snapshot};
-pub use self::watcher::{ATTEMPTS_MAX, WATCHER_SOURCE, Watcher, WatcherEffect, is_busy};
+pub use self::snapshots::next_expired_snapshot;
+pub use self::watcher::{ATTEMPTS_MAX, WATCHER_SOURCE, Watcher, WatcherEffect};
 
 #[cfg(test)]
 mod tests;

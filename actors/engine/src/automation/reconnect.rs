@@ -13,8 +13,8 @@ use gantry_model::opcodes::{InstanceActivateDisks, NewJob, OpCommon, OpRequest};
 use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
-use super::watcher::{PRIORITY, STARTS_MAX, WATCHER_SOURCE, busy_instances};
-use crate::state::ClusterState;
+use super::watcher::{PRIORITY, STARTS_MAX, WATCHER_SOURCE};
+use crate::state::{ClusterState, busy_instances};
 
 /// The delay after the first job; it doubles up to the maximum. A shorter delay would fill the job
 /// list during a long outage, and DRBD itself reconnects as soon as the network is back.

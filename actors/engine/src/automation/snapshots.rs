@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use gantry_model::config::backups::BackupId;
-use gantry_model::config::{AdminState, Instance, Snapshot, SnapshotState};
+use gantry_model::config::{Instance, Snapshot, SnapshotState};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::JobRecord;
 use gantry_model::names::InstanceName;
@@ -19,9 +19,8 @@ use gantry_model::schedule::ScheduleError;
 use gantry_model::tasks::TaskKind;
 use gantry_model::units::{Millis, Timestamp};
 
-use super::problems::{TaskProblem, TaskSubject, TaskTrouble, is_late};
-use super::watcher::busy_instances;
-use crate::state::ClusterState;
+use super::problem::{TaskProblem, TaskSubject, TaskTrouble, is_late};
+use crate::state::{ClusterState, busy_instances, has_active_snapshot_schedule};
 
 /// The source in the reason trail of a scheduled job.
 pub(crate) const SCHEDULE_SOURCE: &str = "gantry:snapshot-schedule";
@@ -85,13 +84,6 @@ struct PendingWork<'a> {
     missing: Option<String>,
     /// The oldest scheduled snapshot that is no longer kept.
     expired: Option<&'a Snapshot>,
-}
-
-/// Whether the instance has a schedule and is marked up. Snapshots of a stopped instance would all
-/// be the same, and would displace the useful ones.
-#[must_use]
-pub fn has_active_snapshot_schedule(instance: &Instance) -> bool {
-    instance.settings.snapshots.schedule.is_some() && instance.admin_state == AdminState::Up
 }
 
 /// The latest time until `at` at which a snapshot was due.

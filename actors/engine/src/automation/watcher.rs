@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gantry_model::config::Instance;
-use gantry_model::config::drills::drill_copy_name;
 use gantry_model::fencing::AbsenceKind;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::JobRecord;
@@ -20,8 +19,8 @@ use gantry_model::opcodes::{InstanceStartup, JobStatus, NewJob, OpCode, OpCommon
 use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
-use crate::state::ClusterState;
 use crate::state::jobs::task_records::has_source;
+use crate::state::{ClusterState, RESERVED_JOBS, busy_instances};
 
 /// The source in the reason trail of the watcher's jobs, as in Ganeti.
 pub const WATCHER_SOURCE: &str = "gnt:watcher";
@@ -54,9 +53,8 @@ const STABLE_UPTIME: Millis = Millis(20 * 60_000);
 /// longer time, one start that hangs would keep other guests down for longer.
 const START_ORDER_TIMEOUT: Millis = Millis(10 * 60_000);
 
-/// Maximum number of restarts submitted at once. A rebooted node has a few hundred instances; many
-/// more would fill the queue, which holds [`crate::state::UNFINISHED_JOBS_MAX`] jobs.
-pub(crate) const STARTS_MAX: usize = 1_000;
+/// Maximum number of restarts submitted at once. They fit even into a queue that users have filled.
+pub(super) const STARTS_MAX: usize = RESERVED_JOBS;
 
 /// An action that the caller must take or report.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -195,12 +193,6 @@ impl Watcher {
 }
 
 impl ClusterState {
-    /// The end of the watcher's pause, if it is paused at `now`.
-    #[must_use]
-    pub fn watcher_pause(&self, now: Timestamp) -> Option<Timestamp> {
-        self.cluster.as_ref()?.settings.watcher_pause?.in_force_until(now)
-    }
-
     /// Describes, for the operator, the watcher's attempts to restart an instance that is down.
     pub(crate) fn describe_restart_attempts(&self, instance: &Instance) -> Option<String> {
         let ends = restart_times(self).remove(&instance.name)?;
@@ -218,25 +210,6 @@ impl ClusterState {
         let last = self.last_transition(instance)?;
         last.state.is_none().then_some(last.since)
     }
-}
-
-/// Whether an unfinished job refers to the instance.
-#[must_use]
-pub fn is_busy(state: &ClusterState, instance: &Instance) -> bool {
-    busy_instances(state).contains(&instance.name)
-}
-
-/// The instances that unfinished jobs refer to.
-pub(super) fn busy_instances(state: &ClusterState) -> BTreeSet<InstanceName> {
-    let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
-    let names = |op: &OpCode| -> Vec<InstanceName> {
-        if let OpCode::BackupDrill(drill) = op {
-            return Vec::from_iter(drill_copy_name(&drill.instance_name));
-        }
-        let mut op = op.clone();
-        op.referenced_names().instances.into_iter().map(|name| name.clone()).collect()
-    };
-    jobs.flat_map(|job| &job.ops).flat_map(|op| names(&op.input.op)).collect()
 }
 
 /// The end times of the watcher's jobs for each instance, oldest first.

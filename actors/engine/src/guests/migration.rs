@@ -10,9 +10,9 @@ use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::report::{GuestReport, GuestState, NodeInfo};
 
 use super::spec::{spec_nic, with_iso_uuids};
-use crate::automation::watcher::is_busy;
 use crate::observed::ObservedState;
 use crate::state::ClusterState;
+use crate::state::is_busy;
 
 /// Why a guest can neither migrate nor move live. The text says what to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,21 +7,13 @@
 //! If the log rejects such an entry, it does not say which step was at fault. None of the steps has
 //! then begun, and the rest of the opcode uses one entry per step to find the failing one.
 
+use super::machine::BatchStart;
 use super::machine::JobMachine;
 use super::protocol::JobEffect;
 
 /// Maximum number of configuration changes in one entry. Fewer would cost more disk flushes; many
 /// more would bring the entry close to the size limit.
 pub(super) const BATCH_STEPS_MAX: usize = 16;
-
-/// Marks the start of the steps that are not committed yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct BatchStart {
-    /// The number of pending facts that precede the batch.
-    n_facts: usize,
-    /// The number of committed steps.
-    n_steps: usize,
-}
 
 impl JobMachine {
     /// Starts a batch unless one is open. Call this before adding a step to the pending entry.

@@ -9,9 +9,7 @@ use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::{JobStatus, OpRequest};
 use gantry_model::units::{Millis, Timestamp};
 
-use super::batch::BatchStart;
 use super::protocol::{JobEffect, JobEvent, LockStage, NextStep, RETRY_DELAY_MIN};
-use super::slow_check::CheckAttempt;
 use crate::state::JobFact;
 
 /// What a job is waiting for. Each variant carries the data that is valid only in that phase.
@@ -95,6 +93,26 @@ pub struct JobMachine {
     pub(super) is_batching_disabled: bool,
     /// See [`JobMachine::into_confirmed`].
     pub(super) is_confirmed: bool,
+}
+
+/// Marks the start of the steps that are not committed yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct BatchStart {
+    /// The number of pending facts that precede the batch.
+    pub(super) n_facts: usize,
+    /// The number of committed steps.
+    pub(super) n_steps: usize,
+}
+
+/// Which attempt to check the current opcode is running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum CheckAttempt {
+    /// The first one, under all locks.
+    First,
+    /// The first one, after it has released the node.
+    Unlocked,
+    /// The second one. It keeps its locks, so that storage that is always slow ends the job too.
+    Repeated,
 }
 
 impl JobMachine {

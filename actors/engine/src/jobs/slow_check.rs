@@ -9,19 +9,8 @@ use gantry_model::jobs::locks::{LockChange, LockLevel};
 use gantry_model::jobs::steps::PlanRecord;
 use gantry_model::opcodes::OpCode;
 
-use super::machine::JobMachine;
+use super::machine::{CheckAttempt, JobMachine};
 use super::protocol::JobEffect;
-
-/// Which attempt to check the current opcode is running.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum CheckAttempt {
-    /// The first one, under all locks.
-    First,
-    /// The first one, after it has released the node.
-    Unlocked,
-    /// The second one. It keeps its locks, so that storage that is always slow ends the job too.
-    Repeated,
-}
 
 impl JobMachine {
     /// Whether [`super::JobEvent::GatheringIsSlow`] would release a lock.

@@ -4,8 +4,8 @@ use gantry_model::messages::ClusterInfo;
 use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::json;
 
+use super::column::{Column, Columns, Names, column, flag, list, number, text};
 use super::page::{Row, Rows};
-use super::table::{Column, Columns, Names, column, flag, list, number, text};
 use crate::state::does_not_exist_fault;
 
 pub(super) fn rows<'a>(

@@ -7,10 +7,10 @@ use gantry_model::params::InheritedOverrides;
 use gantry_model::query::{Cell, FieldKind, TableCursor, unique_nice_key};
 use serde_json::{Value, json};
 
-use super::page::{Row, Rows, last_key};
-use super::table::{
+use super::column::{
     Column, Columns, LiveData, Names, column, count, list, number, sorted_names, text,
 };
+use super::page::{Row, Rows, last_key};
 use crate::state::{ClusterState, not_found_fault};
 
 pub(super) fn rows<'a>(

@@ -10,8 +10,8 @@ use gantry_model::query::{Cell, FieldKind, TableCursor};
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
+use super::column::{Column, Columns, LiveData, Names, column, flag, list, number, text};
 use super::page::{Row, Rows, last_key};
-use super::table::{Column, Columns, LiveData, Names, column, flag, list, number, text};
 use crate::state::{ClusterState, does_not_exist_fault};
 
 /// Returns all jobs, or the named jobs without duplicates, as in Ganeti. An unknown job gets a row

@@ -7,8 +7,8 @@ use gantry_model::ids::FilterUuid;
 use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::json;
 
+use super::column::{Column, Columns, Names, column, list, number, text};
 use super::page::{Row, Rows, last_key};
-use super::table::{Column, Columns, Names, column, list, number, text};
 use crate::state::{ClusterState, not_known_fault};
 
 /// Returns a key that sorts filters in evaluation order.

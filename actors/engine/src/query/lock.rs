@@ -6,8 +6,8 @@ use gantry_model::jobs::locks::{LockMode, LockRow};
 use gantry_model::query::{Cell, FieldKind, TableCursor};
 use serde_json::json;
 
+use super::column::{Column, Columns, Names, column, list, text};
 use super::page::{Row, Rows};
-use super::table::{Column, Columns, Names, column, list, text};
 use crate::state::{ClusterState, does_not_exist_fault};
 
 pub(super) fn rows<'a>(

@@ -6,6 +6,7 @@
 
 mod changed_rows;
 mod cluster;
+mod column;
 mod filter;
 mod group;
 mod instance;
@@ -21,6 +22,7 @@ mod table;
 mod tags;
 
 pub use self::changed_rows::{TableSources, changed_rows};
+pub use self::column::{LiveData, Names};
 pub use self::filter::{CompareAs, CompiledFilter, FilterField};
 pub use self::instance::{
     InstanceProblems, console_info, disconnected_instances, down_instances, instance_problems,
@@ -29,9 +31,7 @@ pub use self::instance::{
 pub use self::instances_by_node::InstancesByNode;
 pub use self::page::NAMED_ROWS_MAX;
 pub use self::status_changes::StatusChanges;
-pub use self::table::{
-    LiveData, Names, QueryParams, execute_query, field_definitions, query_config,
-};
+pub use self::table::{QueryParams, execute_query, field_definitions, query_config};
 pub use self::tags::search_tags;
 pub use crate::observed::{ObservedNode, ObservedState};
 

@@ -6,8 +6,8 @@ use gantry_model::config::{Instance, Network};
 use gantry_model::query::{Cell, FieldKind, TableCursor, nice_key, unique_nice_key};
 use serde_json::json;
 
+use super::column::{Column, Columns, Names, column, count, list, number, sorted_names, text};
 use super::page::{Row, Rows, last_key};
-use super::table::{Column, Columns, Names, column, count, list, number, sorted_names, text};
 use crate::state::{ClusterState, not_found_fault};
 
 /// The maximum number of addresses that are listed individually: a /16, Ganeti's largest network. A

@@ -13,11 +13,11 @@ use gantry_model::rpc::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
 
-use super::instances_by_node::NodeInstances;
-use super::page::{Row, Rows, last_key};
-use super::table::{
+use super::column::{
     Column, Columns, LiveData, Names, column, count, flag, list, number, sorted_names, text,
 };
+use super::instances_by_node::NodeInstances;
+use super::page::{Row, Rows, last_key};
 use crate::observed::ObservedNode;
 use crate::state::nodes::memory;
 use crate::state::{ClusterState, not_found_fault};

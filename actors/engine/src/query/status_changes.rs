@@ -14,8 +14,8 @@ use gantry_model::rpc::report::ReportEvent;
 use gantry_model::transitions::{GuestEnd, GuestObservation};
 use gantry_model::units::Timestamp;
 
-use crate::automation::watcher::is_busy;
 use crate::observed::ObservedState;
+use crate::state::is_busy;
 use crate::state::{ClusterState, TRANSITIONS_MAX};
 
 /// The guests whose status may have changed and must be checked.

@@ -313,20 +313,6 @@ impl ClusterState {
     }
 }
 
-/// Ends every unfinished opcode of a job with `status` and `fault`.
-pub(super) fn end_unfinished_ops(
-    job: &mut JobRecord,
-    status: JobStatus,
-    fault: &Fault,
-    at: Timestamp,
-) {
-    for op in job.ops.iter_mut().filter(|op| !op.status.is_final()) {
-        op.status = status;
-        op.fault = Some(fault.clone());
-        op.end = Some(at);
-    }
-}
-
 /// Whether all dependencies of `job` resolve to valid job IDs if the job gets `id`.
 fn can_resolve(id: JobId, job: &NewJob) -> bool {
     let mut dependencies = job.ops.iter().flat_map(|op| &op.common.depends);

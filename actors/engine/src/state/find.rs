@@ -226,3 +226,7 @@ pub(crate) fn not_found_fault(kind: &str, name: &str) -> Fault {
 pub(crate) fn does_not_exist_fault(kind: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{kind} {name} does not exist"))
 }
+
+pub(super) fn refuse(code: FaultCode, text: impl Into<String>) -> Result<(), Fault> {
+    Err(Fault::new(code, text))
+}

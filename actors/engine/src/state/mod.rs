@@ -12,12 +12,13 @@
 mod access;
 mod adoption;
 mod apply;
+mod backups;
 mod command;
 mod config;
 mod find;
 mod history;
 mod instances;
-pub(crate) mod jobs;
+mod jobs;
 pub mod level;
 mod networks;
 pub(crate) mod nodes;
@@ -49,6 +50,7 @@ use gantry_model::notifications::Notifications;
 use gantry_model::params::PrivateParams;
 use gantry_model::tasks::{InstanceTask, RepositoryTasks};
 use gantry_model::transitions::{GuestHistory, Transition};
+use gantry_model::units::Timestamp;
 use gantry_model::workflows::WorkflowRecord;
 use gantry_wire::{CodecError, RequestId};
 use imbl::{OrdMap, OrdSet};
@@ -63,8 +65,11 @@ pub use self::history::config::{ChangeRecord, author_of};
 pub use self::history::{
     EmittedRecord, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord,
 };
-pub use self::instances::index::InstanceIndex;
+pub use self::instances::index::{InstanceIndex, has_active_snapshot_schedule};
 pub use self::instances::transitions::TRANSITIONS_MAX;
+pub(crate) use self::jobs::busy::busy_instances;
+pub use self::jobs::busy::is_busy;
+pub(crate) use self::jobs::submitter::RESERVED_JOBS;
 pub use self::jobs::submitter::Submitter;
 pub use self::jobs::task_records::REPAIR_SOURCE;
 pub use self::jobs::workflows::{
@@ -80,7 +85,6 @@ pub use self::nodes::membership::{
 use self::nodes::memory::ReservationCache;
 pub use self::nodes::pool::PoolStatus;
 pub use self::recovery::{RECOVERY_ID_GAP, next_generation};
-pub use crate::automation::{has_active_snapshot_schedule, is_busy};
 
 /// Maximum number of unfinished jobs. Each takes an actor and a record of a few KiB. The limit fits
 /// what scripts submit at once on a large cluster, but keeps a runaway script from filling memory.
@@ -232,6 +236,12 @@ impl ClusterState {
     #[must_use]
     pub fn last_transition(&self, instance: InstanceUuid) -> Option<&Transition> {
         self.guests.get(&instance).map(|past| &past.last)
+    }
+
+    /// The end of the watcher's pause, if it is paused at `now`.
+    #[must_use]
+    pub fn watcher_pause(&self, now: Timestamp) -> Option<Timestamp> {
+        self.cluster.as_ref()?.settings.watcher_pause?.in_force_until(now)
     }
 
     /// A node by name.

@@ -1,4 +1,4 @@
-//! Backup repositories and their scheduled backup rounds.
+//! The scheduled backup rounds of repositories.
 //!
 //! A round backs up each instance once, a few at a time, and then prunes. Only the end of a round
 //! is logged. A new master works out the remainder from the jobs, and at worst repeats a backup.
@@ -9,13 +9,11 @@
 pub(crate) mod drills;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use gantry_model::config::Instance;
-use gantry_model::config::backups::{REPOSITORIES_MAX, Repository, RepositoryChange};
+use gantry_model::config::backups::{Repository, RepositoryChange};
 use gantry_model::config::disks::DiskKind;
 use gantry_model::config::drills::is_drill_copy;
-use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::JobRecord;
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::{BackupCreate, BackupPrune, NewJob, OpCode, OpCommon, OpRequest};
@@ -32,50 +30,6 @@ pub(crate) const SCHEDULE_SOURCE: &str = "gantry:backup-schedule";
 /// Maximum number of concurrent scheduled backups, each on a different node. More would take queue
 /// slots from other jobs.
 const RUNNING_MAX: usize = 4;
-
-impl ClusterState {
-    fn erase_unused_secrets(&mut self, old: Option<&Repository>) {
-        for name in old.iter().flat_map(|old| old.sealed_secret_names()) {
-            if !self
-                .repositories
-                .values()
-                .flat_map(|other| other.sealed_secret_names())
-                .any(|used| used == name)
-            {
-                self.secrets.remove(name);
-            }
-        }
-    }
-
-    pub(crate) fn change_repositories(&mut self, change: &RepositoryChange) -> Result<(), Fault> {
-        match change {
-            RepositoryChange::Set(new) => {
-                if self.repositories.without(&new.name).len() >= REPOSITORIES_MAX {
-                    let text = format!("the cluster has {REPOSITORIES_MAX} repositories already");
-                    return Err(Fault::new(FaultCode::WrongState, text));
-                }
-                let old = self.repositories.insert(new.name.clone(), Arc::new((**new).clone()));
-                self.erase_unused_secrets(old.as_deref());
-            }
-            RepositoryChange::Remove(name) => {
-                let old = self.repositories.remove(name);
-                self.forget_repository_tasks(name);
-                self.erase_unused_secrets(old.as_deref());
-            }
-            RepositoryChange::DrillsEnded(name, at) => {
-                if let Some(repository) = self.repositories.get_mut(name).map(Arc::make_mut) {
-                    repository.drills.done_until = repository.drills.done_until.max(*at);
-                }
-            }
-            RepositoryChange::RoundEnded(name, at) => {
-                if let Some(repository) = self.repositories.get_mut(name).map(Arc::make_mut) {
-                    repository.done_until = repository.done_until.max(*at);
-                }
-            }
-        }
-        Ok(())
-    }
-}
 
 /// Tracks the backup rounds that are in progress.
 #[derive(Default)]

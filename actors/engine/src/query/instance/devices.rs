@@ -4,7 +4,7 @@ use gantry_model::config::{Disk, Instance, Nic, NicParams};
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
 
-use super::super::table::{Column, column, count, list, number, text};
+use super::super::column::{Column, column, count, list, number, text};
 use crate::state::ClusterState;
 
 fn list_disks(instance: &Instance, value: fn(&Disk) -> Value) -> Cell {

@@ -10,7 +10,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::query::{Cell, DiskHealth, FieldKind};
 use serde_json::json;
 
-use super::super::table::{Column, column, list, text};
+use super::super::column::{Column, column, list, text};
 use crate::observed::ObservedState;
 use crate::state::ClusterState;
 

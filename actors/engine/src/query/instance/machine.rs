@@ -5,7 +5,7 @@ use gantry_model::config::machine::{DiskDevice, Machine};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::{Cell, FieldKind};
 
-use super::super::table::{Column, column, list, text};
+use super::super::column::{Column, column, list, text};
 use crate::state::ClusterState;
 
 fn with_machine(

@@ -25,9 +25,9 @@ use gantry_model::query::{InstanceStatus, TableCursor, unique_nice_key};
 
 pub use self::health::disconnected_instances;
 pub use self::status::console_info;
+use super::column::{Columns, LiveData, Names};
 use super::instances_by_node::InstancesByNode;
 use super::page::{Row, Rows, last_key};
-use super::table::{Columns, LiveData, Names};
 use crate::observed::ObservedState;
 use crate::state::{ClusterState, not_found_fault};
 

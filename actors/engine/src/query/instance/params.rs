@@ -7,7 +7,7 @@ use gantry_model::params::{
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
 
-use super::super::table::{Column, column};
+use super::super::column::{Column, column};
 use crate::state::ClusterState;
 
 /// Returns the effective backend parameters of an instance.

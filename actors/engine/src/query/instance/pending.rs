@@ -5,7 +5,7 @@ use gantry_model::config::running::PendingChange;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::json;
 
-use super::super::table::{Column, LiveData, column, flag, list};
+use super::super::column::{Column, LiveData, column, flag, list};
 use super::status::guest_report;
 use crate::guests::build_spec;
 use crate::state::ClusterState;

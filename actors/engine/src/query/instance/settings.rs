@@ -4,7 +4,7 @@ use gantry_model::config::Instance;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::json;
 
-use super::super::table::{Column, column, text};
+use super::super::column::{Column, column, text};
 
 pub(super) const COLUMNS: &[Column<Instance>] = &[
     column!(

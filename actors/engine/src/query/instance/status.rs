@@ -10,11 +10,11 @@ use gantry_model::rpc::report::{GuestReport, GuestState, UnreadableGuest};
 use gantry_model::transitions::Transition;
 use serde_json::json;
 
-use super::super::table::{Column, LiveData, column, flag, list, number, text};
+use super::super::column::{Column, LiveData, column, flag, list, number, text};
 use super::params::{beparams, hvparams};
-use crate::automation::watcher::is_busy;
 use crate::guests::find_observed_blocker;
 use crate::state::ClusterState;
+use crate::state::is_busy;
 
 /// Returns why the primary node cannot read the guest's state, if that node is connected and
 /// online.

@@ -5,7 +5,7 @@ use gantry_model::query::{Cell, FieldKind};
 use gantry_model::tasks::TaskKind;
 use serde_json::json;
 
-use super::super::table::{Column, column, number};
+use super::super::column::{Column, column, number};
 use crate::state::ClusterState;
 
 pub(super) const COLUMNS: &[Column<Instance>] = &[

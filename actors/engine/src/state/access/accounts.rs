@@ -13,7 +13,7 @@ use gantry_model::names::{ImageName, ProjectName};
 use gantry_model::units::Timestamp;
 use uuid::Uuid;
 
-use crate::state::config::refuse;
+use crate::state::find::refuse;
 use crate::state::{ClusterState, not_known_fault};
 
 /// Maximum number of users, of tokens, of projects, and of the memberships in all projects. Every

@@ -12,7 +12,7 @@ use gantry_model::ids::{HolderUuid, KeyGeneration, NodeUuid};
 use gantry_model::names::SecretName;
 
 use crate::state::ClusterState;
-use crate::state::config::refuse;
+use crate::state::find::refuse;
 
 /// Maximum number of secrets in the state. Each CA needs one, and so does each unfinished opcode
 /// with secret parameters; the rest is for other keys of the cluster. The limit keeps a faulty

@@ -12,7 +12,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::names::{InstanceName, join_names};
 
 use super::ClusterState;
-use super::config::refuse;
+use super::find::refuse;
 
 impl ClusterState {
     /// `None` if the cluster was never adopted, or its adoption is committed.

@@ -8,8 +8,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, Revision, RunEpoch};
 use gantry_model::messages::is_merge_tag;
 
-use super::refuse;
 use crate::state::ClusterState;
+use crate::state::find::refuse;
 
 impl ClusterState {
     /// Whether this cluster is absorbing another one. Two clusters that absorbed each other would

@@ -16,6 +16,7 @@ use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::params::PrivateParams;
 use gantry_model::units::{MiB, Timestamp};
 
+use super::find::refuse;
 use super::{ClusterState, not_known_fault};
 
 impl ClusterState {
@@ -577,8 +578,4 @@ fn check_epoch_above(instance: &Instance, epoch: RunEpoch, last: RunEpoch) -> Re
     // Not `StaleToken`, which would tell the job that a newer attempt has replaced it.
     let text = format!("instance {}: epoch {epoch} is not above {last}", instance.name);
     refuse(FaultCode::WrongState, text)
-}
-
-pub(super) fn refuse(code: FaultCode, text: impl Into<String>) -> Result<(), Fault> {
-    Err(Fault::new(code, text))
 }

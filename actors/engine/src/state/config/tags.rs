@@ -7,8 +7,8 @@ use gantry_model::ids::Serial;
 use gantry_model::tags::{TagOwner, apply_tag_changes};
 use gantry_model::units::Timestamp;
 
-use super::refuse;
 use crate::state::ClusterState;
+use crate::state::find::refuse;
 
 impl ClusterState {
     /// Adds and removes tags. The serial number increases even if the tags stay the same.

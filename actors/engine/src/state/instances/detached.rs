@@ -8,7 +8,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 
 use crate::state::ClusterState;
-use crate::state::config::refuse;
+use crate::state::find::refuse;
 
 impl ClusterState {
     /// Returns all detached disks with their secrets redacted, each with the names of its nodes.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use gantry_model::config::AdminState;
 use gantry_model::config::{Instance, Nic};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::ProjectName;
@@ -10,7 +11,6 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use uuid::Uuid;
 
-use crate::automation::snapshots::has_active_snapshot_schedule;
 use crate::state::ClusterState;
 
 /// An index of the instances as of the last applied entry.
@@ -140,6 +140,13 @@ impl std::fmt::Debug for InstanceIndex {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("InstanceIndex").finish_non_exhaustive()
     }
+}
+
+/// Whether the instance has a schedule and is marked up. Snapshots of a stopped instance would all
+/// be the same, and would displace the useful ones.
+#[must_use]
+pub fn has_active_snapshot_schedule(instance: &Instance) -> bool {
+    instance.settings.snapshots.schedule.is_some() && instance.admin_state == AdminState::Up
 }
 
 #[cfg(test)]

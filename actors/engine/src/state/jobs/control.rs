@@ -6,7 +6,7 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::opcodes::JobStatus;
 use gantry_model::units::Timestamp;
 
-use crate::state::apply::end_unfinished_ops;
+use super::journal::{canceled_fault, end_unfinished_ops};
 use crate::state::{Applied, ClusterState};
 
 impl ClusterState {
@@ -83,9 +83,4 @@ impl ClusterState {
         }
         Ok(job)
     }
-}
-
-/// The fault with which a canceled job ends.
-pub(super) fn canceled_fault(id: JobId) -> Fault {
-    Fault::new(FaultCode::Canceled, format!("job {id} was canceled"))
 }

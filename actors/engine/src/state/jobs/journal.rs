@@ -12,7 +12,6 @@ use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
 use super::control::canceled_fault;
-use crate::state::apply::end_unfinished_ops;
 use crate::state::{ClusterState, JobEntry, JobFact};
 
 impl ClusterState {
@@ -298,4 +297,18 @@ fn step_mut(job: &mut JobRecord, op_idx: u32, seq: u32) -> Result<&mut StepRecor
     op_mut(job, op_idx)?.steps.get_mut(seq as usize).ok_or_else(|| {
         Fault::new(FaultCode::InternalError, format!("job {id} has no step {op_idx}.{seq}"))
     })
+}
+
+/// Ends every unfinished opcode of a job with `status` and `fault`.
+pub(in crate::state) fn end_unfinished_ops(
+    job: &mut JobRecord,
+    status: JobStatus,
+    fault: &Fault,
+    at: Timestamp,
+) {
+    for op in job.ops.iter_mut().filter(|op| !op.status.is_final()) {
+        op.status = status;
+        op.fault = Some(fault.clone());
+        op.end = Some(at);
+    }
 }

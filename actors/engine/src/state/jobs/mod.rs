@@ -1,7 +1,8 @@
 //! Jobs and workflows: their progress, their control, queue limits and the records of tasks.
 
+pub(super) mod busy;
 pub(super) mod control;
 pub(super) mod journal;
 pub(super) mod submitter;
-pub(crate) mod task_records;
+pub(super) mod task_records;
 pub(super) mod workflows;

@@ -11,8 +11,8 @@ use crate::automation::watcher::WATCHER_SOURCE;
 use crate::state::{ClusterState, UNFINISHED_JOBS_MAX};
 
 /// Extra queue slots for each class of submitter. Tenants, the watcher and fencing, in this order,
-/// each get this many more than the class before. The watcher may submit this many jobs at once.
-const RESERVED_JOBS: usize = crate::automation::watcher::STARTS_MAX;
+/// each get this many more than the class before. A rebooted node has a few hundred instances.
+pub(crate) const RESERVED_JOBS: usize = 1_000;
 
 /// Who submitted a job, according to its reason trail. Only administrators and the gateway can
 /// write the trail.

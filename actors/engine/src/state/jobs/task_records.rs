@@ -273,7 +273,7 @@ impl ClusterState {
         damaged.truncate(DAMAGED_BACKUPS_MAX);
     }
 
-    pub(crate) fn forget_repository_tasks(&mut self, repository: &RepositoryName) {
+    pub(in crate::state) fn forget_repository_tasks(&mut self, repository: &RepositoryName) {
         self.repository_tasks.remove(repository);
         for (instance, mut tasks) in self.instance_tasks.clone() {
             Arc::make_mut(&mut tasks).retain(|task| task.repository.as_ref() != Some(repository));

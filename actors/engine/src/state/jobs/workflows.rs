@@ -24,7 +24,7 @@ use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
 
 use crate::state::ClusterState;
-use crate::state::config::refuse;
+use crate::state::find::refuse;
 
 /// The source of the entry in a job's reason trail whose text is the number of its workflow.
 pub const WORKFLOW_SOURCE: &str = "gantry:workflow";

@@ -10,7 +10,7 @@ use gantry_model::ids::NetworkUuid;
 use gantry_model::names::RuleSetName;
 
 use crate::state::ClusterState;
-use crate::state::config::refuse;
+use crate::state::find::refuse;
 
 impl ClusterState {
     /// The rules of a set.

@@ -13,7 +13,7 @@ use gantry_model::ids::{GroupUuid, InstanceUuid, NetworkUuid, Serial};
 use gantry_model::names::NetworkName;
 use gantry_model::units::Timestamp;
 
-use super::config::refuse;
+use super::find::refuse;
 use super::{ClusterState, does_not_exist_fault, not_known_fault};
 
 impl ClusterState {

@@ -15,7 +15,7 @@ use gantry_model::messages::{NetworkMember, NetworkSpec};
 use gantry_model::units::Timestamp;
 
 use crate::state::ClusterState;
-use crate::state::config::refuse;
+use crate::state::find::refuse;
 
 impl ClusterState {
     /// The private networks, each with its private part.

@@ -9,7 +9,7 @@ use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::names::GroupName;
 use gantry_model::units::Timestamp;
 
-use crate::state::config::refuse;
+use crate::state::find::refuse;
 use crate::state::{ClusterState, does_not_exist_fault};
 
 impl ClusterState {

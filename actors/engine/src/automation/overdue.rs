@@ -2,17 +2,16 @@
 //!
 //! A task is only reported while a schedule covers it, because nothing would retry it otherwise.
 
-use std::fmt;
-
 use gantry_model::config::backups::Repository;
-use gantry_model::names::{InstanceName, RepositoryName};
+use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::OpCode;
-use gantry_model::schedule::{Schedule, ScheduleError};
-use gantry_model::tasks::{TaskFailure, TaskKind};
+use gantry_model::schedule::Schedule;
+use gantry_model::tasks::TaskKind;
 use gantry_model::units::{Millis, Timestamp};
 
 use super::backups::drills::drilled_instances;
 use super::backups::{is_covered, unfinished_scheduled_jobs};
+use super::problem::{TaskProblem, TaskSubject, TaskTrouble, is_late};
 use crate::state::ClusterState;
 
 /// How late a backup or a prune must be to be reported. A round on a large cluster takes all night,
@@ -21,52 +20,6 @@ const BACKUP_OVERDUE_AFTER: Millis = Millis(12 * 3_600_000);
 
 /// The same for drills, which take longer because they run one at a time.
 const DRILL_OVERDUE_AFTER: Millis = Millis(48 * 3_600_000);
-
-/// A scheduled task that does not work.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskProblem<'a> {
-    pub subject: TaskSubject<'a>,
-    pub trouble: TaskTrouble<'a>,
-}
-
-/// A scheduled task, with the objects that it works on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TaskSubject<'a> {
-    Backup(&'a InstanceName, &'a RepositoryName),
-    Drill(&'a InstanceName, &'a RepositoryName),
-    Prune(&'a RepositoryName),
-    Snapshot(&'a InstanceName),
-    SnapshotRemoval(&'a InstanceName),
-}
-
-/// What is wrong with a task. The text follows its name, and does not change as time passes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TaskTrouble<'a> {
-    Failed(&'a TaskFailure),
-    /// It was due at this time.
-    Overdue(Timestamp),
-    Unschedulable(ScheduleError),
-}
-
-impl fmt::Display for TaskTrouble<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(TaskFailure { first_job, first_at, first_reason, .. }) => {
-                let since = first_at.to_utc_text();
-                write!(f, "has been failing since {since} (job {first_job}: {first_reason})")
-            }
-            Self::Overdue(due) => {
-                write!(f, "was due at {} and has not finished", due.to_utc_text())
-            }
-            Self::Unschedulable(error) => write!(f, "cannot run: {error}"),
-        }
-    }
-}
-
-/// Unlike with `has_passed`, a due time in the far future is normal.
-pub(super) fn is_late(due: Timestamp, grace: Millis, now: Timestamp) -> bool {
-    due <= now && due.has_passed(grace, now)
-}
 
 impl ClusterState {
     /// Returns the problems of scheduled backups, drills, prunes and snapshots.

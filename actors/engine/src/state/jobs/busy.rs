@@ -1,0 +1,29 @@
+//! Finds the instances that jobs are working on, or waiting for.
+
+use std::collections::BTreeSet;
+
+use gantry_model::config::Instance;
+use gantry_model::config::drills::drill_copy_name;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::OpCode;
+
+use crate::state::ClusterState;
+
+/// Whether an unfinished job refers to the instance.
+#[must_use]
+pub fn is_busy(state: &ClusterState, instance: &Instance) -> bool {
+    busy_instances(state).contains(&instance.name)
+}
+
+/// The instances that unfinished jobs refer to.
+pub(crate) fn busy_instances(state: &ClusterState) -> BTreeSet<InstanceName> {
+    let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
+    let names = |op: &OpCode| -> Vec<InstanceName> {
+        if let OpCode::BackupDrill(drill) = op {
+            return Vec::from_iter(drill_copy_name(&drill.instance_name));
+        }
+        let mut op = op.clone();
+        op.referenced_names().instances.into_iter().map(|name| name.clone()).collect()
+    };
+    jobs.flat_map(|job| &job.ops).flat_map(|op| names(&op.input.op)).collect()
+}
