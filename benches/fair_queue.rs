@@ -1,9 +1,8 @@
 //! Benchmarks a user's job latency while 1,000 jobs of another user wait for one lock.
 
 use anyhow::ensure;
-use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::jobs::Origin;
 use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
-use gantry_model::reasons::Reason;
 use gantry_model::units::Millis;
 
 use crate::daemon_fixture::{DaemonFixture, NODE, block_on, no_op};
@@ -52,10 +51,8 @@ async fn measure_job_ms(fixture: &DaemonFixture) -> anyhow::Result<f64> {
     Ok(median(&times))
 }
 
-/// Adds the user and the tenant to the reason trail, as the gateway does.
+/// Marks the opcode as that of a tenant, as the gateway does.
 fn as_tenant(mut op: OpRequest, name: &str) -> OpRequest {
-    for (source, text) in [(USER_SOURCE, name), (TENANT_SOURCE, "")] {
-        op.common.reason.push(Reason { source: source.into(), text: text.into(), at_ns: 0 });
-    }
+    op.common.origin = Origin::Tenant { name: name.to_owned(), project: None };
     op
 }

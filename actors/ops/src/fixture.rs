@@ -21,6 +21,7 @@ use gantry_model::hooks::HookScripts;
 use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, KeyGeneration, NodeUuid, RunEpoch, Serial,
 };
+use gantry_model::jobs::Origin;
 use gantry_model::jobs::steps::{PlanRecord, StepAction};
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName, SecretName};
 use gantry_model::opcodes::OpCode;
@@ -151,6 +152,7 @@ pub(super) fn join_token() -> JoinTokenRecord {
         join_options: JoinOptions::default(),
         readd: None,
         priority: 0,
+        origin: Origin::Program,
         reason: Vec::new(),
     }
 }

@@ -223,6 +223,7 @@ async fn join(ctx: &mut Context<'_>, nodes: &Nodes<'_>, node: &Node) -> Result<(
             join_options: JoinOptions::default(),
             readd: Some(Box::default()),
             priority: 0,
+            origin: ctx.origin(),
             reason: ctx.reason(),
         };
         let token = client.issue_token(&request).await?.token;

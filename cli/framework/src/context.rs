@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use gantry_client::cross_cluster::JobOptions;
 use gantry_client::{Client, ClientError};
 use gantry_model::ids::{JobId, Revision};
+use gantry_model::jobs::Origin;
 use gantry_model::messages::USER_SOURCE;
 use gantry_model::opcodes::{OpCommon, OpRequest};
 use gantry_model::query::Resource;
@@ -255,24 +256,29 @@ impl<'a> Context<'a> {
     /// The reason trail for opcodes: the `--reason` text, the command, and the user.
     #[must_use]
     pub fn reason(&self) -> Vec<Reason> {
-        let at_ns = (self.io.now)().0.saturating_mul(1000);
-        let mut reason = Vec::new();
-        if let Some(text) = &self.globals.reason {
-            reason.push(Reason { source: "gnt:user".into(), text: text.clone(), at_ns });
-        }
-        let source = format!("gnt:client:gnt-{}", self.noun);
-        reason.push(Reason { source, text: self.verb.clone(), at_ns });
-        if let Some(user) = self.io.var("SUDO_USER").or(self.io.var("USER")) {
-            let text = user.to_string_lossy().into_owned();
-            reason.push(Reason { source: USER_SOURCE.into(), text, at_ns });
-        }
-        reason
+        let now = (self.io.now)();
+        let mut trail = Vec::new();
+        trail.extend(self.globals.reason.as_ref().map(|text| Reason::new("gnt:user", text, now)));
+        trail.push(Reason::new(format!("gnt:client:gnt-{}", self.noun), &self.verb, now));
+        trail.extend(self.origin().user().map(|user| Reason::new(USER_SOURCE, user, now)));
+        trail
+    }
+
+    /// The origin of this command's jobs: the user who runs it, if the environment names one.
+    #[must_use]
+    pub fn origin(&self) -> Origin {
+        let user = self.io.var("SUDO_USER").or(self.io.var("USER"));
+        Origin::from_user(user.map(|user| user.to_string_lossy().into_owned()).as_deref())
     }
 
     /// The settings for the jobs that the client library submits for this command.
     #[must_use]
     pub fn job_options(&self) -> JobOptions {
-        JobOptions { reason: self.reason(), debug_level: self.globals.debug.into() }
+        JobOptions {
+            origin: self.origin(),
+            reason: self.reason(),
+            debug_level: self.globals.debug.into(),
+        }
     }
 
     /// Builds an opcode request with the given options and the reason trail.
@@ -281,6 +287,7 @@ impl<'a> Context<'a> {
         let common = OpCommon {
             dry_run: options.dry_run,
             priority: options.priority,
+            origin: self.origin(),
             reason: self.reason(),
             debug_level: self.globals.debug.into(),
             ..OpCommon::default()

@@ -26,7 +26,12 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The reason trail and debug level of this command, for the jobs of a workflow.
 #[must_use]
 pub fn job_defaults(ctx: &Context<'_>) -> JobDefaults {
-    JobDefaults { reason: ctx.reason(), priority: 0, debug_level: ctx.globals.debug.into() }
+    JobDefaults {
+        origin: ctx.origin(),
+        reason: ctx.reason(),
+        priority: 0,
+        debug_level: ctx.globals.debug.into(),
+    }
 }
 
 /// Starts a workflow and prints its progress until it has ended or is paused.

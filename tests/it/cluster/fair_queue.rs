@@ -1,26 +1,40 @@
 //! Tests that no user can starve the jobs of others.
 
-use gantry_engine::automation::{FENCING_SOURCE, WATCHER_SOURCE};
+use std::time::Duration;
+
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::jobs::Origin;
+use gantry_model::messages::SubmitJobs;
+use gantry_model::messages::cluster_path;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use gantry_model::reasons::Reason;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
+use gantry_wire::RequestId;
+use uuid::Uuid;
 
 const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 const HOUR_MS: u64 = 3_600_000;
 
-fn with_reason(op: impl Into<OpRequest>, source: &str, text: &str) -> OpRequest {
+fn with_origin(op: impl Into<OpRequest>, origin: Origin) -> OpRequest {
     let mut request = op.into();
-    request.common.reason.push(Reason { source: source.into(), text: text.into(), at_ns: 0 });
+    request.common.origin = origin;
     request
 }
 
+fn as_user(op: impl Into<OpRequest>, name: &str) -> OpRequest {
+    with_origin(op, Origin::User { name: name.to_owned() })
+}
+
 fn as_tenant(op: impl Into<OpRequest>, name: &str) -> OpRequest {
-    with_reason(with_reason(op, USER_SOURCE, name), TENANT_SOURCE, "")
+    with_origin(op, Origin::Tenant { name: name.to_owned(), project: None })
+}
+
+fn fencing_job() -> NewJob {
+    let node = "node2".parse().expect("a name");
+    NewJob { ops: vec![with_origin(ops::delay(1), Origin::Fencing { node })] }
 }
 
 async fn flooded_cluster(seed: u64, op: impl Into<OpRequest>, n_jobs: usize) -> SimCluster {
@@ -58,9 +72,41 @@ fn a_tenant_whose_jobs_all_could_run_leaves_slots_for_others() {
 fn fencing_and_the_watcher_run_while_all_slots_are_taken() {
     simulate(async {
         let cluster = flooded_cluster(3, ops::delay(HOUR_MS), 30).await;
-        for source in [FENCING_SOURCE, WATCHER_SOURCE] {
-            assert_overtakes(&cluster, with_reason(ops::delay(1), source, "")).await;
-        }
+        let watcher = Origin::Watcher { after_shutdown: false, user: None };
+        assert_overtakes(&cluster, with_origin(ops::delay(1), watcher)).await;
+
+        let master = cluster.system(FIRST).actor_ref::<SubmitJobs>(cluster_path());
+        let request = RequestId(Uuid::from_u128(1));
+        let message = SubmitJobs { request, jobs: vec![fencing_job()], ignores_drain: false };
+        let answer = master.ask(message, Duration::from_secs(10)).await.expect("an answer");
+        let job = answer.expect("accepted").remove(0).expect("accepted");
+        cluster.client().wait(job).await.expect_success();
+        assert_eq!(cluster.state().unfinished.len(), 30);
+    });
+}
+
+#[test]
+fn a_client_cannot_submit_a_job_as_fencing() {
+    simulate(async {
+        let cluster = SimCluster::new(3, 1).await;
+        let refused = cluster.client().submit(vec![fencing_job()]).await.expect_err("refused");
+        assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::Forbidden));
+    });
+}
+
+#[test]
+fn a_reason_trail_does_not_lift_the_limit_of_a_tenant() {
+    simulate(async {
+        let cluster = flooded_cluster(4, as_tenant(ops::delay(HOUR_MS), "bob"), 50).await;
+        let mut op = as_tenant(ops::delay(1), "bob");
+        op.common.reason.push(Reason {
+            source: "gnt:watcher".into(),
+            text: String::new(),
+            at_ns: 0,
+        });
+        let refused =
+            cluster.client().submit(vec![NewJob { ops: vec![op] }]).await.expect_err("refused");
+        assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::QueueFull));
     });
 }
 
@@ -78,9 +124,8 @@ fn a_tenant_has_a_limit_of_unfinished_jobs() {
 #[test]
 fn another_user_gets_the_next_slot_before_the_rest_of_a_batch() {
     simulate(async {
-        let cluster =
-            flooded_cluster(5, with_reason(ops::delay(5_000), USER_SOURCE, "root"), 100).await;
-        cluster.client().run_ok(with_reason(ops::delay(1), USER_SOURCE, "alice")).await;
+        let cluster = flooded_cluster(5, as_user(ops::delay(5_000), "root"), 100).await;
+        cluster.client().run_ok(as_user(ops::delay(1), "alice")).await;
         assert!(cluster.state().unfinished.len() >= 80);
     });
 }

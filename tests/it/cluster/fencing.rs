@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gantry_engine::automation::FENCING_SOURCE;
 use gantry_model::fencing::AbsenceKind;
 use gantry_model::ids::JobId;
+use gantry_model::jobs::Origin;
 use gantry_model::opcodes::{ClusterSetParams, InstanceFailover, JobStatus, NodeSetParams};
 use gantry_model::query::Resource;
 use gantry_model::verify::Code;
@@ -72,7 +72,7 @@ async fn wait_for_guest_on(cluster: &SimCluster, node: &str) {
 fn fencing_job_statuses(cluster: &SimCluster) -> Vec<JobStatus> {
     let state = cluster.state();
     let is_fencing_job = |job: &&std::sync::Arc<gantry_model::jobs::JobRecord>| {
-        job.ops[0].input.common.reason.iter().any(|reason| reason.source == FENCING_SOURCE)
+        matches!(job.origin(), Origin::Fencing { .. } | Origin::CandidatePool)
     };
     state.jobs.values().filter(is_fencing_job).map(|job| job.status()).collect()
 }

@@ -6,8 +6,9 @@ use gantry_client::Client;
 use gantry_model::accounts::UserName;
 use gantry_model::config::SettingChanges;
 use gantry_model::ids::JobId;
+use gantry_model::jobs::Origin;
 use gantry_model::jobs::plan::ChangedObject;
-use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::messages::USER_SOURCE;
 use gantry_model::names::ProjectName;
 use gantry_model::opcodes::{NewJob, OpCode, OpRequest, Precondition, fill_disk_template};
 use gantry_model::reasons::Reason;
@@ -22,6 +23,9 @@ use crate::response::{ApiError, ApiResult, HttpResponse, ResponseExt as _};
 use crate::routes::{Fields, JobTemplate, Permission};
 use crate::v3::content::{Answer as _, Json};
 use crate::v3::views;
+
+/// Marks a job of a user without the right `write`, for job filters. The text is the project.
+const TENANT_SOURCE: &str = "gantry:tenant";
 
 /// The fields that a user without write access may set. Hypervisor parameters would give that user
 /// control of the node, and `force` could lose data.
@@ -159,8 +163,7 @@ pub(crate) fn reason_trail(call: &Call) -> ApiResult<Vec<Reason>> {
 }
 
 pub(crate) fn reason(source: &str, text: &str) -> Reason {
-    let at_ns = crate::now().0.saturating_mul(1_000);
-    Reason { source: source.to_owned(), text: text.to_owned(), at_ns }
+    Reason::new(source, text, crate::now())
 }
 
 /// Returns the project in which a user without `write` makes this request, and the account that is
@@ -184,17 +187,20 @@ fn find_membership(call: &Call, op: &OpCode) -> ApiResult<Option<(ProjectName, U
     Ok(membership)
 }
 
-/// Adds the reason trail and the preconditions, with which the master enforces the user's rights.
+/// Adds the origin, the trail and the preconditions, with which the master enforces the user's
+/// rights.
 pub(crate) fn build_job(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult<NewJob> {
     let trail = reason_trail(call)?;
     for OpRequest { op, common } in &mut ops {
         common.reason.clone_from(&trail);
         if call.caller.rights.has(Right::Write) {
+            common.origin = Origin::User { name: call.caller.author() };
             continue;
         }
         let membership = find_membership(call, op)?;
-        let project = membership.as_ref().map_or("", |(project, _)| project.as_str());
-        common.reason.push(reason(TENANT_SOURCE, project));
+        let project = membership.as_ref().map(|(project, _)| project.clone());
+        common.reason.push(reason(TENANT_SOURCE, project.as_ref().map_or("", ProjectName::as_str)));
+        common.origin = Origin::Tenant { name: call.caller.author(), project };
         common
             .expected
             .extend(membership.map(|(project, user)| Precondition::Member { project, user }));

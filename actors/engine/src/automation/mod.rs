@@ -14,13 +14,12 @@ pub(crate) mod watcher;
 
 pub use self::backups::{BackupEffects, BackupScheduler};
 pub use self::fencing::{
-    FENCING_SOURCE, Fencing, FencingEffect, LeaseTimers, MISSED_POLLS_MAX,
-    POLL_INTERVAL as FENCING_POLL_INTERVAL,
+    Fencing, FencingEffect, LeaseTimers, MISSED_POLLS_MAX, POLL_INTERVAL as FENCING_POLL_INTERVAL,
 };
 pub use self::problem::{TaskProblem, TaskSubject, TaskTrouble};
 pub use self::reconnect::ReconnectScheduler;
 pub use self::snapshots::next_expired_snapshot;
-pub use self::watcher::{ATTEMPTS_MAX, WATCHER_SOURCE, Watcher, WatcherEffect};
+pub use self::watcher::{ATTEMPTS_MAX, Watcher, WatcherEffect};
 
 #[cfg(test)]
 mod tests;

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::ids::InstanceUuid;
+use gantry_model::jobs::Origin;
 use gantry_model::opcodes::{InstanceActivateDisks, NewJob, OpCommon, OpRequest};
 use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
@@ -50,10 +51,9 @@ impl ReconnectScheduler {
                 Millis(previous.0 * 2).min(RETRY_DELAY_MAX)
             });
             self.0.insert(instance.uuid, (now, delay));
-            let source = WATCHER_SOURCE.into();
-            let text = "its replicas are not connected".into();
-            let reason = vec![Reason { source, text, at_ns: now.0.saturating_mul(1000) }];
-            let common = OpCommon { priority: PRIORITY, reason, ..OpCommon::default() };
+            let reason = vec![Reason::new(WATCHER_SOURCE, "its replicas are not connected", now)];
+            let origin = Origin::Watcher { after_shutdown: false, user: None };
+            let common = OpCommon { priority: PRIORITY, origin, reason, ..OpCommon::default() };
             let op = InstanceActivateDisks {
                 instance_name: instance.name.clone(),
                 wait_for_sync: false,

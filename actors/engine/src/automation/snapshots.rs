@@ -10,6 +10,7 @@ use gantry_model::config::backups::BackupId;
 use gantry_model::config::{Instance, Snapshot, SnapshotState};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::JobRecord;
+use gantry_model::jobs::Origin;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{
     InstanceRemoveSnapshot, InstanceTakeSnapshot, JobStatus, NewJob, OpCode, OpCommon, OpRequest,
@@ -23,7 +24,7 @@ use super::problem::{TaskProblem, TaskSubject, TaskTrouble, is_late};
 use crate::state::{ClusterState, busy_instances, has_active_snapshot_schedule};
 
 /// The source in the reason trail of a scheduled job.
-pub(crate) const SCHEDULE_SOURCE: &str = "gantry:snapshot-schedule";
+const SCHEDULE_SOURCE: &str = "gantry:snapshot-schedule";
 
 /// Maximum number of unfinished scheduled jobs. More would take queue slots from other jobs.
 const RUNNING_MAX: usize = 16;
@@ -52,7 +53,7 @@ fn latest_jobs(state: &ClusterState) -> BTreeMap<&InstanceName, LatestJobs<'_>> 
     for job in state.jobs.values() {
         let job: &JobRecord = job;
         let Some(first) = job.ops.first() else { continue };
-        if first.input.common.reason.iter().all(|reason| reason.source != SCHEDULE_SOURCE) {
+        if *job.origin() != Origin::SnapshotSchedule {
             continue;
         }
         match &first.input.op {
@@ -189,12 +190,9 @@ impl ClusterState {
             }
         }
         let n_free = RUNNING_MAX.saturating_sub(running.values().sum());
-        let reason = Reason {
-            source: SCHEDULE_SOURCE.to_owned(),
-            text: "the snapshot schedule of the instance".to_owned(),
-            at_ns: now.0.saturating_mul(1000),
-        };
-        let common = OpCommon { reason: vec![reason], ..OpCommon::default() };
+        let reason =
+            vec![Reason::new(SCHEDULE_SOURCE, "the snapshot schedule of the instance", now)];
+        let common = OpCommon { origin: Origin::SnapshotSchedule, reason, ..OpCommon::default() };
         // Those that have waited longest come first, so that frequent schedules starve nobody.
         instances.sort_by_key(|instance| instance.mtime);
         let mut jobs = Vec::new();

@@ -14,20 +14,16 @@ use gantry_model::config::Instance;
 use gantry_model::fencing::AbsenceKind;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::JobRecord;
+use gantry_model::jobs::Origin;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceStartup, JobStatus, NewJob, OpCode, OpCommon, OpRequest};
 use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
-use crate::state::jobs::task_records::has_source;
 use crate::state::{ClusterState, RESERVED_JOBS, busy_instances};
 
 /// The source in the reason trail of the watcher's jobs, as in Ganeti.
-pub const WATCHER_SOURCE: &str = "gnt:watcher";
-
-/// A second source in the first restart after an orderly shutdown of the node. Earlier attempts no
-/// longer count from that job on.
-const AFTER_SHUTDOWN_SOURCE: &str = "gantry:watcher:after-shutdown";
+pub(super) const WATCHER_SOURCE: &str = "gnt:watcher";
 
 /// The priority of the watcher's jobs. It is high, so that they do not queue behind a job that
 /// waits for a whole node group.
@@ -217,7 +213,7 @@ fn restart_times(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>>
     let mut ends: BTreeMap<InstanceName, Vec<Timestamp>> = BTreeMap::new();
     for job in state.jobs.values() {
         if let (Some(end), Some(name)) = (job.end, instance_started_by_watcher(job)) {
-            if has_source(&job.ops[0].input, AFTER_SHUTDOWN_SOURCE) {
+            if matches!(job.origin(), Origin::Watcher { after_shutdown: true, .. }) {
                 ends.remove(name);
             }
             ends.entry(name.clone()).or_default().push(end);
@@ -233,9 +229,8 @@ fn restart_times(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>>
 }
 
 fn instance_started_by_watcher(job: &JobRecord) -> Option<&InstanceName> {
-    let first = &job.ops.first()?.input;
-    let OpCode::InstanceStartup(op) = &first.op else { return None };
-    has_source(first, WATCHER_SOURCE).then_some(&op.instance_name)
+    let OpCode::InstanceStartup(op) = &job.ops.first()?.input.op else { return None };
+    matches!(job.origin(), Origin::Watcher { .. }).then_some(&op.instance_name)
 }
 
 /// The most recent restarts in `ends` after which the instance did not stay up for
@@ -264,17 +259,10 @@ fn startup_job(
     now: Timestamp,
 ) -> NewJob {
     let node = state.name_of_node(instance.primary);
-    let entry = |source: &str, text| Reason {
-        source: source.to_owned(),
-        text,
-        at_ns: now.0.saturating_mul(1000),
-    };
-    let mut reason =
-        vec![entry(WATCHER_SOURCE, format!("should be running on {node}, but is not"))];
-    if is_after_shutdown {
-        reason.push(entry(AFTER_SHUTDOWN_SOURCE, node));
-    }
+    let reason =
+        vec![Reason::new(WATCHER_SOURCE, format!("should be running on {node}, but is not"), now)];
+    let origin = Origin::Watcher { after_shutdown: is_after_shutdown, user: None };
     let op = InstanceStartup { if_wanted: true, ..InstanceStartup::new(instance.name.clone()) };
-    let common = OpCommon { priority: PRIORITY, reason, ..OpCommon::default() };
+    let common = OpCommon { priority: PRIORITY, origin, reason, ..OpCommon::default() };
     NewJob { ops: vec![OpRequest { op: op.into(), common }] }
 }

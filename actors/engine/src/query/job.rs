@@ -83,6 +83,9 @@ fn log_line(line: &LogLine) -> Value {
 
 pub(super) const COLUMNS: Columns<JobRecord> = Columns { tables: &[TABLE], aliases: &[] };
 
+/// The columns that `list-fields` leaves out. Ganeti's QA suite requires exactly Ganeti's list.
+pub(super) const UNLISTED: [&str; 2] = ["user", "project"];
+
 const TABLE: &[Column<JobRecord>] = &[
     column!("id", "ID", Number, "Job ID", |_, _, job| number(job.id.0)),
     column!("status", "Status", Text, "Job status", |_, live, job| text(
@@ -90,6 +93,12 @@ const TABLE: &[Column<JobRecord>] = &[
     )),
     column!("summary", "Summary", Other, "List of per-opcode summaries", |_, _, job| {
         list_ops(job, |op| json!(op.input.op.summary()))
+    }),
+    column!("user", "User", Text, "User who submitted the job", |_, _, job| {
+        job.origin().user().map_or(Cell::Unavailable, text)
+    }),
+    column!("project", "Project", Text, "Project in which a member submitted it", |_, _, job| {
+        job.origin().project().map_or(Cell::Unavailable, |project| text(project.as_str()))
     }),
     column!("priority", "Priority", Number, "Current job priority (19 to -20)", |_, _, job| {
         Cell::Value(serde_json::Value::from(job.priority()))

@@ -45,7 +45,12 @@ pub fn field_definitions(resource: Resource, names: &[String]) -> Result<Fields,
         Resource::Group => group::COLUMNS.defs(names),
         Resource::Network => network::COLUMNS.defs(names),
         Resource::Filter => job_filter::COLUMNS.defs(names),
-        Resource::Job => job::COLUMNS.defs(names),
+        Resource::Job => {
+            let mut defs = job::COLUMNS.defs(names);
+            defs.fields
+                .retain(|def| !names.is_empty() || !job::UNLISTED.contains(&def.name.as_str()));
+            defs
+        }
         Resource::Lock => lock::COLUMNS.defs(names),
         Resource::Cluster => cluster::COLUMNS.defs(names),
     })

@@ -71,7 +71,6 @@ pub(crate) use self::jobs::busy::busy_instances;
 pub use self::jobs::busy::is_busy;
 pub(crate) use self::jobs::submitter::RESERVED_JOBS;
 pub use self::jobs::submitter::Submitter;
-pub use self::jobs::task_records::REPAIR_SOURCE;
 pub use self::jobs::workflows::{
     FINISHED_WORKFLOWS_MAX, StepJob, WORKFLOW_SOURCE, WorkflowChange, WorkflowStep, WorkflowStop,
 };

@@ -195,7 +195,7 @@ fn job_events(state: &ClusterState, after: &EventCursor) -> Vec<Event> {
             status,
             error,
             received: job.received,
-            project: job.project(),
+            project: job.origin().project().cloned(),
         };
         Event { at, what }
     };

@@ -12,6 +12,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ClusterUuid, JobId, NodeUuid};
 use gantry_model::jobs::JobRecord;
+use gantry_model::jobs::Origin;
 use gantry_model::messages::{CancelJob, Join, JoinReply, TokenIssue, TokenIssued, cluster_path};
 use gantry_model::names::{NAME_BYTES_MAX, NodeName};
 use gantry_model::opcodes::{
@@ -66,7 +67,8 @@ impl Handler<TokenIssue> for ClusterActor {
         reply: Reply<Result<TokenIssued, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let TokenIssue { node_name, valid, join_options, readd, priority, reason } = message;
+        let TokenIssue { node_name, valid, join_options, readd, priority, origin, reason } =
+            message;
         if valid.0 == 0 || valid > TOKEN_VALIDITY_MAX {
             let text = format!("validity must be 1 ms to {} s", TOKEN_VALIDITY_MAX.0 / 1000);
             reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
@@ -102,6 +104,7 @@ impl Handler<TokenIssue> for ClusterActor {
             join_options,
             readd,
             priority,
+            origin,
             reason,
         };
         let issuing = issue_token(self.context.clone(), record, secret);
@@ -241,7 +244,8 @@ impl Handler<Join> for ClusterActor {
                 };
                 let priority = token.priority;
                 let reason = token.reason.clone();
-                let common = OpCommon { priority, reason, ..OpCommon::default() };
+                let origin = Origin::from_user(token.origin.user());
+                let common = OpCommon { priority, origin, reason, ..OpCommon::default() };
                 self.submit_node_add(op, common, request, ctx);
             }
         }

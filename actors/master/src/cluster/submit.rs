@@ -13,7 +13,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::messages::{QuerySubmission, SubmitJobs};
 use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpCode, PRIORITIES_SUBMITTED};
-use gantry_runtime::{Context, Handler, Reply};
+use gantry_runtime::{Context, Handler, Reply, Sender};
 use gantry_wire::{RequestId, TraceId};
 
 use super::ClusterActor;
@@ -38,6 +38,13 @@ impl Handler<SubmitJobs> for ClusterActor {
             && !ignores_drain
         {
             return reply.send(Err(fault));
+        }
+        let mut ops = jobs.iter().flat_map(|job| &job.ops);
+        if ctx.delivery().from != Sender::Local
+            && ops.any(|op| op.common.origin.is_reserved_for_master())
+        {
+            let text = "origin: only the master submits the jobs of fencing and of schedules";
+            return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
         let mut checks: Vec<Result<(), Fault>> = jobs
             .iter_mut()

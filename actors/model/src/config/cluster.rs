@@ -8,6 +8,7 @@ use crate::config::{
     ClusterSettings, DiskTemplate, InstancePolicy, JoinOptions, NicParams, NodeChange,
 };
 use crate::ids::{ClusterUuid, NodeUuid, Serial};
+use crate::jobs::Origin;
 use crate::names::{ClusterName, NodeName};
 use crate::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 use crate::reasons::Reason;
@@ -162,6 +163,8 @@ pub struct JoinTokenRecord {
     pub readd: Option<Box<NodeChange>>,
     /// Priority of the job that will add the node.
     pub priority: i8,
+    /// Who submits that job.
+    pub origin: Origin,
     /// The reason trail of that job.
     pub reason: Vec<Reason>,
 }

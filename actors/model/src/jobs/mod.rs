@@ -2,17 +2,17 @@
 
 pub mod hook_plan;
 pub mod locks;
+mod origin;
 pub mod plan;
 pub mod steps;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub use self::origin::Origin;
 use crate::errors::{Fault, FaultCode};
 use crate::ids::{JobAttempt, JobId};
 use crate::jobs::steps::{PlanRecord, StepAction, StepRecord};
-use crate::messages::TENANT_SOURCE;
-use crate::names::ProjectName;
 use crate::opcodes::{JobStatus, OpRequest};
 use crate::rpc::progress::{Activity, Progress};
 use crate::units::Timestamp;
@@ -249,11 +249,10 @@ impl JobRecord {
         self.ops.iter().flat_map(|op| &op.log).map(|line| line.serial).max().unwrap_or_default()
     }
 
-    /// The project in which a member has submitted the job.
+    /// Who or what has submitted the job.
     #[must_use]
-    pub fn project(&self) -> Option<ProjectName> {
-        let trail = &self.ops.first()?.input.common.reason;
-        trail.iter().find(|entry| entry.source == TENANT_SOURCE)?.text.parse().ok()
+    pub fn origin(&self) -> &Origin {
+        self.ops.first().map_or(&Origin::Program, |op| &op.input.common.origin)
     }
 
     /// The summaries of the job's opcodes, as shown in job lists.

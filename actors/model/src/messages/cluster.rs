@@ -10,6 +10,7 @@ use crate::config::trust::RevocationList;
 use crate::config::{Cluster, DetachedDisk, JoinOptions, Node, NodeChange, NodeGroup};
 use crate::errors::Fault;
 use crate::ids::{ClusterUuid, FilterUuid, JobId, MasterTerm, NodeUuid, Revision};
+use crate::jobs::Origin;
 use crate::jobs::plan::JobPlan;
 use crate::jobs::{JobRecord, LogLine};
 use crate::levels::{LevelStatus, Levels};
@@ -431,6 +432,8 @@ pub struct TokenIssue {
     pub readd: Option<Box<NodeChange>>,
     /// The priority of the job that will add the node.
     pub priority: i8,
+    /// Who submits that job.
+    pub origin: Origin,
     /// The reason trail of that job.
     pub reason: Vec<Reason>,
 }
@@ -441,7 +444,15 @@ impl TokenIssue {
     pub fn new(node_name: NodeName, valid: Millis) -> Self {
         let join_options = JoinOptions::default();
         let reason = Vec::new();
-        Self { node_name, valid, join_options, readd: None, priority: 0, reason }
+        Self {
+            node_name,
+            valid,
+            join_options,
+            readd: None,
+            priority: 0,
+            origin: Origin::Program,
+            reason,
+        }
     }
 }
 

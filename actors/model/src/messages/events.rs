@@ -16,12 +16,8 @@ pub const EVENTS_MAX: usize = 2_000;
 /// The source of the entry in a reason trail that names the user of a command.
 pub const USER_SOURCE: &str = "gantry:user";
 
-/// The source that marks a job of a user without the right `write`. Its text is the project in
-/// which the user acts, if any.
-pub const TENANT_SOURCE: &str = "gantry:tenant";
-
-/// Who caused something, according to the job's reason trail. Clients write that trail, so it
-/// tells colleagues apart but proves nothing.
+/// Who caused something, according to the job's origin. An administrator's client names its user,
+/// so that tells colleagues apart but proves nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Author {

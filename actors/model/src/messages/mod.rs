@@ -40,7 +40,7 @@ pub use cluster::{
 };
 pub use events::{
     Author, EVENTS_MAX, Event, EventBatch, EventCursor, EventKind, QueryEvents, QueryHistory,
-    TENANT_SOURCE, USER_SOURCE,
+    USER_SOURCE,
 };
 pub use fencing::{
     AbsenceAck, AnnounceAbsence, ConfirmStep, Ping, PingOthers, RelayRenewal, RenewLease,

@@ -22,6 +22,7 @@ use super::{
     PRIORITIES_SUBMITTED, Precondition,
 };
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
+use crate::jobs::Origin;
 use crate::names::{InstanceName, NodeName};
 use crate::opcodes::JobStatus;
 use crate::params::{PrivateParams, REDACTED, RawHvParams};
@@ -413,7 +414,8 @@ impl GanetiFields {
             None => Vec::new(),
         };
         let expected = std::mem::take(&mut self.expected);
-        Ok(OpCommon { dry_run, priority, depends, comment, reason, debug_level, expected })
+        let origin = Origin::Program;
+        Ok(OpCommon { dry_run, priority, depends, comment, origin, reason, debug_level, expected })
     }
 
     /// Fails if a field is left that the opcode does not have.

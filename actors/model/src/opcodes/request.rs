@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::OpCode;
 use crate::ids::{DiskUuid, InstanceUuid, JobId, NodeUuid};
+use crate::jobs::Origin;
 use crate::names::{InstanceName, NodeName};
 use crate::opcodes::JobStatus;
 use crate::reasons::Reason;
@@ -91,7 +92,9 @@ pub struct OpCommon {
     pub depends: Vec<Dependency>,
     /// Free text.
     pub comment: Option<String>,
-    /// Who asked for it and why.
+    /// Who or what has submitted it. The first opcode of a job decides for the job.
+    pub origin: Origin,
+    /// Who asked for it and why, for people and for job filters.
     pub reason: Vec<Reason>,
     /// The verbosity of hooks and OS scripts.
     pub debug_level: u32,
@@ -126,8 +129,16 @@ impl OpRequest {
         let unsupported =
             op.unsupported_fields().into_iter().filter(|field| !field.value.is_null());
         fields.extend(unsupported.map(|field| (field.name.to_owned(), field.value)));
-        let OpCommon { dry_run, priority, depends, comment, reason, debug_level, expected } =
-            &self.common;
+        let OpCommon {
+            dry_run,
+            priority,
+            depends,
+            comment,
+            origin: _,
+            reason,
+            debug_level,
+            expected,
+        } = &self.common;
         let depends: Vec<Value> = depends
             .iter()
             .map(|dependency| {

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::{WorkflowKind, WorkflowProgress, WorkflowSpec};
 use crate::ids::{JobId, NodeUuid, Serial, WorkflowId};
+use crate::jobs::Origin;
 use crate::names::NodeName;
 use crate::reasons::Reason;
 use crate::units::Timestamp;
@@ -160,7 +161,9 @@ impl WorkflowProblem {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobDefaults {
-    /// Who started the workflow, and why.
+    /// Who started the workflow.
+    pub origin: Origin,
+    /// The reason trail.
     pub reason: Vec<Reason>,
     /// Lower is more urgent.
     pub priority: i8,

@@ -64,6 +64,7 @@ fn test_messages(end: &JobEnd) -> Vec<&str> {
 impl QueueTest<'_, '_> {
     async fn submit(&mut self, ops: Vec<OpRequest>) -> Result<JobId, CommandError> {
         let with_reason = |mut op: OpRequest| {
+            op.common.origin = self.ctx.origin();
             op.common.reason = self.ctx.reason();
             op
         };

@@ -137,6 +137,7 @@ fn with_options(ctx: &Context<'_>, request: OpRequest, args: &Args) -> OpRequest
     };
     let OpRequest { op, mut common } = request;
     let from_options = ctx.request(op, &options);
+    common.origin = from_options.common.origin;
     common.reason.extend(from_options.common.reason);
     common.debug_level = common.debug_level.max(from_options.common.debug_level);
     common.dry_run = options.dry_run;

@@ -9,6 +9,7 @@ use gantry_framework::error::{CommandError, CommandErrorKind};
 use gantry_framework::jobs::{JobEnd, run_quietly};
 use gantry_framework::options::Priority;
 use gantry_framework::parse::duration::parse_duration;
+use gantry_model::jobs::Origin;
 use gantry_model::messages::ClusterInfo;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::{
@@ -170,10 +171,12 @@ async fn submit_and_wait(
     ctx: &mut Context<'_>,
     ops: Vec<OpRequest>,
 ) -> Result<Vec<JobEnd>, CommandError> {
-    let at_ns = (ctx.io.now)().0.saturating_mul(1000);
+    let now = (ctx.io.now)();
+    let user = ctx.origin().user().map(str::to_owned);
     let job = |mut op: OpRequest| {
         op.common.priority = Priority::Low.number();
-        op.common.reason.push(Reason { source: REASON_SOURCE.into(), text: "cron".into(), at_ns });
+        op.common.origin = Origin::Watcher { after_shutdown: false, user: user.clone() };
+        op.common.reason.push(Reason::new(REASON_SOURCE, "cron", now));
         vec![op]
     };
     run_quietly(ctx, ops.into_iter().map(job).collect()).await

@@ -128,6 +128,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         });
     }
     let readd = change.map(Box::new);
+    let origin = ctx.origin();
     let reason = ctx.reason();
     let name = args.node_name;
     let valid = args.valid;
@@ -138,6 +139,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         join_options: options,
         readd,
         priority,
+        origin,
         reason,
     };
     let issued = ctx.client().await?.issue_token(&request).await;

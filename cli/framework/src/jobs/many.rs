@@ -3,6 +3,7 @@
 use gantry_client::Client;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
+use gantry_model::jobs::Origin;
 use gantry_model::jobs::follow_up_jobs;
 use gantry_model::messages::JobChange;
 use gantry_model::opcodes::{InstanceSetParams, NewJob, OpRequest, ParameterChange};
@@ -64,6 +65,9 @@ pub async fn run_quietly(
     jobs: Vec<Vec<OpRequest>>,
 ) -> Result<Vec<JobEnd>, CommandError> {
     let with_common_fields = |mut op: OpRequest| {
+        if op.common.origin == Origin::Program {
+            op.common.origin = ctx.origin();
+        }
         op.common.reason.splice(..0, ctx.reason());
         op.common.debug_level = ctx.globals.debug.into();
         op

@@ -2,6 +2,7 @@
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
+use gantry_model::jobs::Origin;
 use gantry_model::messages::JOB_WAIT_MAX;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use gantry_model::reasons::Reason;
@@ -12,7 +13,9 @@ use crate::{Client, ClientError};
 /// The settings that all jobs of a merge or a move share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobOptions {
-    /// The reason trail: who has asked for the operation, and why.
+    /// Who has asked for the operation.
+    pub origin: Origin,
+    /// The reason trail.
     pub reason: Vec<Reason>,
     /// The verbosity of hooks and OS scripts.
     pub debug_level: u32,
@@ -52,6 +55,7 @@ pub enum JobError {
 impl JobOptions {
     fn build_job(&self, mut ops: Vec<OpRequest>) -> NewJob {
         for op in &mut ops {
+            op.common.origin.clone_from(&self.origin);
             op.common.reason.clone_from(&self.reason);
             op.common.debug_level = self.debug_level;
         }

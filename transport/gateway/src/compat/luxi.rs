@@ -10,6 +10,7 @@ use std::time::Duration;
 use gantry_client::Client;
 use gantry_model::compat;
 use gantry_model::ids::JobId;
+use gantry_model::jobs::Origin;
 use gantry_model::messages::{ChangeQueue, JOB_WAIT_MAX, USER_SOURCE};
 use gantry_model::opcodes::{NewJob, OpRequest};
 use gantry_model::query::{Resource, Table};
@@ -180,6 +181,7 @@ impl Request<'_> {
             let mut op = crate::submit::parse_opcode(fields)?;
             op.common.reason.retain(|entry| entry.source != USER_SOURCE);
             op.common.reason.push(crate::submit::reason(USER_SOURCE, self.user));
+            op.common.origin = Origin::User { name: self.user.to_owned() };
             ops.push(op);
         }
         Ok(NewJob { ops })

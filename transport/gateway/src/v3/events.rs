@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use super::jobs::Origin;
+use super::jobs::Visibility;
 use super::views;
 use crate::auth::rights::{Right, Subject};
 use crate::auth::{Caller, RECHECK_INTERVAL};
@@ -55,7 +55,7 @@ pub(super) fn format_frame(kind: &str, data: &Value) -> String {
 /// Who may see an event, in addition to users with cluster-wide read access.
 enum Audience {
     Nobody,
-    Job(Origin),
+    Job(Visibility),
     /// Users with rights on this instance.
     Instance(Subject),
     /// Like `Instance`, for a change that may have given the instance a new owner.
@@ -244,7 +244,7 @@ fn audience_of(after: Subject, event: &Value) -> Audience {
 
 async fn build_batch(client: &Client, master_batch: EventBatch) -> ApiResult<Batch> {
     let EventBatch { events, is_truncated, cursor } = master_batch;
-    let jobs = events.iter().filter_map(Origin::of_event).collect();
+    let jobs = events.iter().filter_map(Visibility::of_event).collect();
     let api_events = Vec::from_iter(events.into_iter().flat_map(to_api_events));
     let instances = api_events.iter().filter(|(kind, _)| *kind == "instance");
     let names = Vec::from_iter(BTreeSet::from_iter(instances.map(|(_, data)| text(&data["name"]))));
@@ -287,15 +287,15 @@ fn assign_audiences(
     events: Vec<(&'static str, Value)>,
     later: Vec<(&'static str, Value)>,
     mut subjects: BTreeMap<String, Subject>,
-    jobs: &BTreeMap<JobId, Origin>,
+    jobs: &BTreeMap<JobId, Visibility>,
 ) -> Vec<Item> {
     let n_later = later.len();
     let item = |(kind, data): (&'static str, Value)| {
         let name = text(&data["name"]);
         let audience = match kind {
             "job" => {
-                let origin = data["id"].as_u64().and_then(|id| jobs.get(&JobId(id)));
-                origin.cloned().map_or(Audience::Nobody, Audience::Job)
+                let visibility = data["id"].as_u64().and_then(|id| jobs.get(&JobId(id)));
+                visibility.cloned().map_or(Audience::Nobody, Audience::Job)
             }
             // For a removed instance, only the name is known.
             "instance" => {
@@ -414,7 +414,7 @@ impl EventStream {
             let is_visible = match &item.audience {
                 Audience::Everybody => true,
                 _ if !is_selected || rights.has(Right::Read) => is_selected,
-                Audience::Job(origin) => origin.is_visible_to(&self.caller),
+                Audience::Job(visibility) => visibility.is_visible_to(&self.caller),
                 Audience::Instance(subject) => may_read(subject),
                 Audience::OwnerChange(handover) if may_read(&handover.before) => {
                     may_read(&handover.after)

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use gantry_api as api;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
-use gantry_model::messages::{Event, EventKind, TENANT_SOURCE, USER_SOURCE};
+use gantry_model::messages::{Event, EventKind};
 use gantry_model::names::ProjectName;
 use gantry_model::opcodes::OpRequest;
 use gantry_model::query::Resource;
@@ -34,25 +34,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Limit for concurrently followed jobs. Each holds a long-polling query at the master.
 const FOLLOWED_JOBS_MAX: usize = 256;
 
-pub(super) fn user_of(job: &JobRecord) -> Option<&str> {
-    let trail = &job.ops.first()?.input.common.reason;
-    trail.iter().find(|entry| entry.source == USER_SOURCE).map(|entry| entry.text.as_str())
-}
-
 /// What decides who may see a job.
 #[derive(Clone)]
-pub(super) struct Origin {
+pub(super) struct Visibility {
     user: Option<String>,
     /// Set if the user has submitted it as a member.
     project: Option<ProjectName>,
     received: Timestamp,
 }
 
-impl Origin {
+impl Visibility {
     fn of_record(job: &JobRecord) -> Self {
         Self {
-            user: user_of(job).map(str::to_owned),
-            project: job.project(),
+            user: job.origin().user().map(str::to_owned),
+            project: job.origin().project().cloned(),
             received: job.received,
         }
     }
@@ -65,8 +60,8 @@ impl Origin {
 
     fn of_row(row: &Value) -> Self {
         Self {
-            user: reason_in(row, USER_SOURCE).map(str::to_owned),
-            project: reason_in(row, TENANT_SOURCE).and_then(|name| name.parse().ok()),
+            user: row["user"].as_str().map(str::to_owned),
+            project: row["project"].as_str().and_then(|name| name.parse().ok()),
             received: time_in(row, "received_ts").unwrap_or_default(),
         }
     }
@@ -91,18 +86,13 @@ pub(crate) async fn query_visible_job(call: &Call, level: Right) -> ApiResult<Jo
         record => record?.pop(),
     };
     let record = record.filter(|job| {
-        call.caller.rights.has(level) || Origin::of_record(job).is_visible_to(&call.caller)
+        call.caller.rights.has(level) || Visibility::of_record(job).is_visible_to(&call.caller)
     });
     record.ok_or_else(|| ApiError::not_found(format!("job {id} does not exist")))
 }
 
 pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Job>> {
     Ok(Json::new(&call, &views::job(&query_visible_job(&call, Right::Read).await?)))
-}
-
-/// An entry of the reason trail in a row of the job table.
-fn reason_in<'a>(row: &'a Value, source: &str) -> Option<&'a str> {
-    items(&row["ops"][0]["reason"]).iter().find(|entry| entry[0] == source)?[1].as_str()
 }
 
 fn time_in(row: &Value, column: &str) -> Option<Timestamp> {
@@ -118,7 +108,7 @@ fn page_item(row: &Value) -> Option<api::JobItem> {
         status: serde_json::from_value(row["status"].clone()).ok()?,
         title: titles::of_job(items(&row["summary"]).iter().map(text)),
         summary: Vec::from_iter(items(&row["summary"]).iter().map(text)).join(","),
-        user: reason_in(row, USER_SOURCE).map(str::to_owned),
+        user: row["user"].as_str().map(str::to_owned),
         received: time("received_ts")?,
         started: time("start_ts"),
         ended: time("end_ts"),
@@ -130,12 +120,13 @@ pub(crate) async fn list_page(call: Call) -> ApiResult<Json<api::Page<api::JobIt
     let sees_all = call.caller.rights.has(Right::Read);
     let after = call.text("after").map(str::parse::<u64>).transpose();
     let after = after.map_err(|_| ApiError::bad_request("after must be the number of a job"))?;
-    let fields: &[&str] = if sees_all { &["id"] } else { &["id", "ops", "received_ts"] };
+    let fields: &[&str] =
+        if sees_all { &["id"] } else { &["id", "user", "project", "received_ts"] };
     let status = call.choice::<api::JobStatus>("status")?;
     let filter = status.map(|status| tables::equals("status", &text(&json!(status))));
     let query = table_query(Resource::Job, fields, Vec::new(), filter);
     let rows = tables::to_objects(call.client.query_table(&query).await?);
-    let visible = rows.filter(|row| Origin::of_row(row).is_visible_to(&call.caller));
+    let visible = rows.filter(|row| Visibility::of_row(row).is_visible_to(&call.caller));
     let mut ids = Vec::from_iter(visible.filter_map(|row| row["id"].as_u64()));
     ids.reverse();
     let total = ids.len();
@@ -144,7 +135,7 @@ pub(crate) async fn list_page(call: Call) -> ApiResult<Json<api::Page<api::JobIt
     let names = Vec::from_iter(ids.iter().take(limit).map(u64::to_string));
     let mut page_items = Vec::new();
     if !names.is_empty() {
-        let fields = ["id", "status", "summary", "ops", "received_ts", "start_ts", "end_ts"];
+        let fields = ["id", "status", "summary", "user", "received_ts", "start_ts", "end_ts"];
         let rows = tables::to_objects(call.client.query(Resource::Job, &fields, &names).await?);
         page_items.extend(rows.filter_map(|row| page_item(&row)));
     }
@@ -238,19 +229,19 @@ pub(crate) async fn follow(call: Call) -> ApiResult {
     if call.header("last-event-id") == Some("end") {
         return Ok(response::empty(hyper::StatusCode::NO_CONTENT));
     }
-    let origin = Origin::of_record(&job);
+    let visibility = Visibility::of_record(&job);
     let permit = call.gateway.access.acquire_stream_permit(&call.caller)?;
     let mut latest = FollowedJobs::subscribe(&call.gateway, job)?;
     let first = latest.borrow_and_update().clone();
-    let state = (latest, call.gateway, call.caller, origin, permit);
+    let state = (latest, call.gateway, call.caller, visibility, permit);
     let rest = futures_util::stream::unfold(state, move |mut state| async move {
-        let (latest, gateway, caller, origin, _) = &mut state;
+        let (latest, gateway, caller, visibility, _) = &mut state;
         let chunk = match tokio::time::timeout(RECHECK_INTERVAL, latest.changed()).await {
             Ok(changed) => changed.ok().map(|()| latest.borrow_and_update().clone())?,
             Err(_) => Bytes::from_static(KEEP_ALIVE),
         };
         let caller = gateway.access.revalidate(caller).await.ok()?;
-        origin.is_visible_to(&caller).then_some((chunk, state))
+        visibility.is_visible_to(&caller).then_some((chunk, state))
     });
     Ok(response::events(futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest)))
 }

@@ -11,7 +11,6 @@ use gantry_model::units::Timestamp;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::jobs::user_of;
 use super::titles;
 use crate::auth::rights::Right;
 use crate::response::error_code;
@@ -61,7 +60,7 @@ pub(super) fn job(record: &JobRecord) -> api::Job {
         status: job_status(record.status()),
         title: titles::of_job(record.ops.iter().map(|op| op.input.op.summary())),
         summary: record.summary(),
-        user: user_of(record).map(str::to_owned),
+        user: record.origin().user().map(str::to_owned),
         received: time(record.received),
         started: record.start.map(time),
         ended: record.end.map(time),

@@ -3,6 +3,7 @@
 use gantry_api as api;
 use gantry_client::views::NodeView;
 use gantry_model::ids::WorkflowId;
+use gantry_model::jobs::Origin;
 use gantry_model::names::join_names;
 use gantry_model::units::Millis;
 use gantry_model::workflows::{
@@ -168,7 +169,8 @@ fn workflow_id(call: &Call) -> ApiResult<WorkflowId> {
 }
 
 fn job_defaults(call: &Call) -> ApiResult<JobDefaults> {
-    Ok(JobDefaults { reason: submit::reason_trail(call)?, priority: 0, debug_level: 0 })
+    let origin = Origin::User { name: call.caller.author() };
+    Ok(JobDefaults { origin, reason: submit::reason_trail(call)?, priority: 0, debug_level: 0 })
 }
 
 async fn respond_with(call: &Call, id: WorkflowId) -> ApiResult<Json<api::Workflow>> {

@@ -15,6 +15,7 @@ use gantry_model::config::backups::{Repository, RepositoryChange};
 use gantry_model::config::disks::DiskKind;
 use gantry_model::config::drills::is_drill_copy;
 use gantry_model::jobs::JobRecord;
+use gantry_model::jobs::Origin;
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::{BackupCreate, BackupPrune, NewJob, OpCode, OpCommon, OpRequest};
 use gantry_model::reasons::Reason;
@@ -25,7 +26,7 @@ use gantry_model::units::Timestamp;
 use crate::state::ClusterState;
 
 /// The source in the reason trail of a scheduled job.
-pub(crate) const SCHEDULE_SOURCE: &str = "gantry:backup-schedule";
+const SCHEDULE_SOURCE: &str = "gantry:backup-schedule";
 
 /// Maximum number of concurrent scheduled backups, each on a different node. More would take queue
 /// slots from other jobs.
@@ -57,10 +58,9 @@ struct Round {
 }
 
 /// If the schedule submitted this job, returns its opcode and the due time of its round.
-fn parse_scheduled_job(job: &JobRecord) -> Option<(&OpCode, Timestamp)> {
-    let first = &job.ops.first()?.input;
-    let reason = first.common.reason.iter().find(|reason| reason.source == SCHEDULE_SOURCE)?;
-    Some((&first.op, Timestamp(reason.at_ns / 1000)))
+fn scheduled_opcode(job: &JobRecord) -> Option<(&OpCode, Timestamp)> {
+    let Origin::BackupSchedule { due } = job.origin() else { return None };
+    Some((&job.ops.first()?.input.op, *due))
 }
 
 /// The unfinished jobs of the schedules of all repositories, each with its opcode.
@@ -68,19 +68,14 @@ pub(super) fn unfinished_scheduled_jobs(
     state: &ClusterState,
 ) -> impl Iterator<Item = (&JobRecord, &OpCode)> {
     let jobs = state.unfinished.iter().filter_map(|id| state.jobs.get(id));
-    jobs.filter_map(|job| Some((job.as_ref(), parse_scheduled_job(job)?.0)))
+    jobs.filter_map(|job| Some((job.as_ref(), scheduled_opcode(job)?.0)))
 }
 
 pub(super) fn scheduled_job(op: OpCode, repository: &Repository, due: Timestamp) -> NewJob {
     let text = format!("the schedule of repository {}", repository.name);
-    let reason =
-        Reason { source: SCHEDULE_SOURCE.to_owned(), text, at_ns: due.0.saturating_mul(1000) };
-    NewJob {
-        ops: vec![OpRequest {
-            op,
-            common: OpCommon { reason: vec![reason], ..OpCommon::default() },
-        }],
-    }
+    let reason = vec![Reason::new(SCHEDULE_SOURCE, text, due)];
+    let common = OpCommon { origin: Origin::BackupSchedule { due }, reason, ..OpCommon::default() };
+    NewJob { ops: vec![OpRequest { op, common }] }
 }
 
 pub(super) fn is_covered(instance: &Instance, repository: &Repository) -> bool {
@@ -153,7 +148,7 @@ impl Round {
         let mut busy_nodes = BTreeSet::new();
         let mut n_running = 0;
         for (id, record) in &state.jobs {
-            match parse_scheduled_job(record) {
+            match scheduled_opcode(record) {
                 Some((OpCode::BackupCreate(op), due)) if op.repository == name => {
                     if due == self.due {
                         self.submitted.insert(op.instance_name.clone());

@@ -4,8 +4,8 @@
 //! instances fail over only after a proof: its controller confirms that it is off, or a lease that
 //! its watchdog enforces has expired.
 //!
-//! The power-off and the failovers are ordinary jobs, which the next leader finds by their reason
-//! trail. They are submitted together, and each failover depends on the success of the power-off.
+//! The power-off and the failovers are ordinary jobs, which the next leader finds by their origin.
+//! They are submitted together, and each failover depends on the success of the power-off.
 //!
 //! This module does no I/O. The caller polls the nodes and then calls [`Fencing::step`].
 
@@ -20,6 +20,7 @@ use gantry_model::config::{Instance, Node};
 use gantry_model::fencing::Proof;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobRecord;
+use gantry_model::jobs::Origin;
 use gantry_model::lease::Lease;
 use gantry_model::names::NodeName;
 use gantry_model::oob::OobAction;
@@ -34,8 +35,8 @@ use gantry_model::units::{Millis, Timestamp};
 pub use self::lease_timers::LeaseTimers;
 use crate::state::ClusterState;
 
-/// The source in the reason trail of all fencing jobs. The reason's text is the node name.
-pub const FENCING_SOURCE: &str = "gantry:master:fencing";
+/// The source in the reason trail of all fencing jobs.
+const FENCING_SOURCE: &str = "gantry:master:fencing";
 
 /// The interval between polls, and the time that a node has to answer one. Silence is counted in
 /// polls, so a master that was frozen does not hold that time against the nodes.
@@ -318,19 +319,16 @@ impl PollResult<'_> {
         let candidate_pool_size = Some(self.state.cluster.as_ref()?.candidate_pool_size);
         let op = ClusterSetParams { candidate_pool_size, ..ClusterSetParams::default() };
         let depends = vec![Dependency { job: JobId(0), states: Vec::new(), back: Some(1) }];
-        let mut common = OpCommon { priority: 0, depends, ..self.op_common(node) };
-        for reason in &mut common.reason {
-            reason.text = "candidate pool".to_owned();
-        }
+        let reason = vec![Reason::new(FENCING_SOURCE, "candidate pool", self.now)];
+        let common =
+            OpCommon { depends, origin: Origin::CandidatePool, reason, ..OpCommon::default() };
         Some(NewJob { ops: vec![OpRequest { op: op.into(), common }] })
     }
 
     fn op_common(&self, node: &Node) -> OpCommon {
-        let source = FENCING_SOURCE.to_owned();
-        let text = node.name.to_string();
-        let at_ns = self.now.0.saturating_mul(1000);
-        let reason = vec![Reason { source, text, at_ns }];
-        OpCommon { priority: PRIORITY, reason, ..OpCommon::default() }
+        let origin = Origin::Fencing { node: node.name.clone() };
+        let reason = vec![Reason::new(FENCING_SOURCE, node.name.as_str(), self.now)];
+        OpCommon { priority: PRIORITY, origin, reason, ..OpCommon::default() }
     }
 
     /// Builds a failover for each instance that should run on the node and can run elsewhere.
@@ -367,10 +365,7 @@ impl PollResult<'_> {
 
 /// Whether the job is a fencing job for `node`.
 fn is_fencing_job_for(job: &JobRecord, node: &NodeName) -> bool {
-    let reasons = job.ops.iter().flat_map(|op| &op.input.common.reason);
-    reasons
-        .into_iter()
-        .any(|reason| reason.source == FENCING_SOURCE && reason.text == node.as_str())
+    matches!(job.origin(), Origin::Fencing { node: fenced } if fenced == node)
 }
 
 /// Whether the job is the one that powers the node off and confirms it.

@@ -20,11 +20,7 @@ impl ClusterState {
         if self.node_parameters(node).shutdown_policy != ShutdownPolicy::Migrate {
             return Vec::new();
         }
-        let reason = Reason {
-            source: SHUTDOWN_SOURCE.to_owned(),
-            text: format!("{} is shutting down", node.name),
-            at_ns: now.0.saturating_mul(1000),
-        };
+        let reason = Reason::new(SHUTDOWN_SOURCE, format!("{} is shutting down", node.name), now);
         let mut jobs = Vec::new();
         for instance in self.instances.values().filter(|instance| instance.primary == node.uuid) {
             let has_target = match instance.secondary.and_then(|other| self.nodes.get(&other)) {

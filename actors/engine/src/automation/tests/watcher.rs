@@ -6,6 +6,7 @@ use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::fencing::{Absence, AbsenceKind, FencingChange};
 use gantry_model::ids::{InstanceUuid, JobId, RunEpoch};
+use gantry_model::jobs::Origin;
 use gantry_model::opcodes::{InstanceShutdown, JobStatus, NewJob, OpRequest};
 use gantry_model::rpc::report::GuestState;
 use gantry_model::transitions::{GuestEnd, GuestObservation};
@@ -182,6 +183,6 @@ fn manual_start_resets_the_attempt_count() {
         crash_guest(&mut log, epoch);
         let message = log.state.describe_restart_attempts(&instance(1));
         assert_eq!(message.is_some_and(|text| text.contains("1 of 5")), is_counted);
-        job.ops[0].common.reason.clear();
+        job.ops[0].common.origin = Origin::Program;
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use gantry_model::config::{Cluster, Instance, Network, Node, NodeGroup};
 use gantry_model::ids::{GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid};
 use gantry_model::jobs::JobRecord;
-use gantry_model::messages::{Author, USER_SOURCE};
+use gantry_model::messages::Author;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
@@ -93,10 +93,8 @@ impl ClusterState {
 pub fn author_of(job: &JobRecord) -> Author {
     let op = job.ops.iter().find(|op| op.end.is_none()).or(job.ops.last());
     let trail = op.map_or(&[][..], |op| &op.input.common.reason);
-    let truncate = |text: &String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
-    let text = |source| {
-        trail.iter().find(|reason| reason.source == source).map(|reason| truncate(&reason.text))
-    };
+    let truncate = |text: &str| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
+    let reason = trail.iter().find(|reason| reason.source == "gnt:user");
     let program = || {
         trail
             .iter()
@@ -106,8 +104,8 @@ pub fn author_of(job: &JobRecord) -> Author {
     Author {
         job: Some(job.id),
         summary: op.map(|op| op.input.op.summary()).unwrap_or_default(),
-        user: text(USER_SOURCE).or_else(program).unwrap_or_default(),
-        reason: text("gnt:user"),
+        user: job.origin().user().map(truncate).or_else(program).unwrap_or_default(),
+        reason: reason.map(|reason| truncate(&reason.text)),
     }
 }
 

@@ -11,7 +11,6 @@ use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
-use super::control::canceled_fault;
 use crate::state::{ClusterState, JobEntry, JobFact};
 
 impl ClusterState {
@@ -182,7 +181,7 @@ impl ClusterState {
     }
 
     /// Makes the jobs from `first` on follow-ups of an opcode. They become its result and inherit
-    /// its priority, debug level, comment and reason trail.
+    /// its priority, debug level, comment, origin and reason trail.
     fn link_follow_ups(
         &mut self,
         entry: &JobEntry,
@@ -205,6 +204,7 @@ impl ClusterState {
                     common.priority = parent.priority;
                     common.debug_level = parent.debug_level;
                     common.comment.clone_from(&parent.comment);
+                    common.origin.clone_from(&parent.origin);
                     common.reason.clone_from(&parent.reason);
                 }
             });
@@ -311,4 +311,9 @@ pub(in crate::state) fn end_unfinished_ops(
         op.fault = Some(fault.clone());
         op.end = Some(at);
     }
+}
+
+/// The fault with which a canceled job ends.
+pub(super) fn canceled_fault(id: JobId) -> Fault {
+    Fault::new(FaultCode::Canceled, format!("job {id} was canceled"))
 }

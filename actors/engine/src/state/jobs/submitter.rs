@@ -3,19 +3,16 @@
 use std::collections::BTreeMap;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::jobs::Origin;
 use gantry_model::opcodes::{NewJob, OpRequest};
 
-use crate::automation::fencing::FENCING_SOURCE;
-use crate::automation::watcher::WATCHER_SOURCE;
 use crate::state::{ClusterState, UNFINISHED_JOBS_MAX};
 
 /// Extra queue slots for each class of submitter. Tenants, the watcher and fencing, in this order,
 /// each get this many more than the class before. A rebooted node has a few hundred instances.
 pub(crate) const RESERVED_JOBS: usize = 1_000;
 
-/// Who submitted a job, according to its reason trail. Only administrators and the gateway can
-/// write the trail.
+/// The share of the queue that a job belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Submitter {
     /// The automatic failover.
@@ -32,13 +29,11 @@ impl Submitter {
     /// Determines the submitter from a job's first opcode.
     #[must_use]
     pub fn from_first_op(first: Option<&OpRequest>) -> Self {
-        let trail = first.map_or(&[][..], |op| &op.common.reason);
-        let entry = |source| trail.iter().find(|entry| entry.source == source);
-        match entry(USER_SOURCE).map(|user| user.text.clone()) {
-            Some(user) if entry(TENANT_SOURCE).is_some() => Self::Tenant(user),
-            None if entry(FENCING_SOURCE).is_some() => Self::Fencing,
-            None if entry(WATCHER_SOURCE).is_some() => Self::Watcher,
-            user => Self::Administrator(user.unwrap_or_default()),
+        match first.map_or(&Origin::Program, |op| &op.common.origin) {
+            Origin::Tenant { name, .. } => Self::Tenant(name.clone()),
+            Origin::Fencing { .. } | Origin::CandidatePool => Self::Fencing,
+            Origin::Watcher { user: None, .. } => Self::Watcher,
+            other => Self::Administrator(other.user().unwrap_or_default().to_owned()),
         }
     }
 

@@ -11,6 +11,7 @@ use gantry_model::config::backups::BackupId;
 use gantry_model::errors::{Fault, FaultDetail};
 use gantry_model::ids::{InstanceUuid, JobId};
 use gantry_model::jobs::OpRecord;
+use gantry_model::jobs::Origin;
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::{BackupPrune, BackupVerify, JobStatus, OpCode, OpRequest};
 use gantry_model::tasks::{
@@ -19,30 +20,25 @@ use gantry_model::tasks::{
 };
 use gantry_model::units::Timestamp;
 
-use crate::automation::watcher::WATCHER_SOURCE;
-use crate::automation::{backups, snapshots};
 use crate::state::ClusterState;
-
-/// The source in the reason trail of the jobs of automatic repairs, as in Ganeti.
-pub const REPAIR_SOURCE: &str = "harep";
 
 /// Maximum length of a recorded reason. Every instance may have several; the job has the full text.
 const REASON_CHARS_MAX: usize = 300;
 
-pub(crate) fn has_source(op: &OpRequest, source: &str) -> bool {
-    op.common.reason.iter().any(|reason| reason.source == source)
-}
-
 fn is_automatic(op: &OpRequest) -> bool {
-    let sources =
-        [backups::SCHEDULE_SOURCE, snapshots::SCHEDULE_SOURCE, WATCHER_SOURCE, REPAIR_SOURCE];
-    sources.into_iter().any(|source| has_source(op, source))
+    matches!(
+        op.common.origin,
+        Origin::BackupSchedule { .. }
+            | Origin::SnapshotSchedule
+            | Origin::Watcher { .. }
+            | Origin::Repair { .. }
+    )
 }
 
 /// The task that an opcode performs for an instance, if any.
 fn instance_task_of(request: &OpRequest) -> Option<(&InstanceName, TaskKind)> {
-    let is_watcher = has_source(request, WATCHER_SOURCE);
-    let is_repair = has_source(request, REPAIR_SOURCE);
+    let is_watcher = matches!(request.common.origin, Origin::Watcher { .. });
+    let is_repair = matches!(request.common.origin, Origin::Repair { .. });
     Some(match &request.op {
         OpCode::BackupCreate(op) => (&op.instance_name, TaskKind::Backup),
         OpCode::BackupDrill(op) => (&op.instance_name, TaskKind::Drill),

@@ -10,6 +10,7 @@ use gantry_model::config::trust::SealedSecret;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, Serial, WorkflowId};
+use gantry_model::jobs::Origin;
 use gantry_model::levels::LEVEL_FIRST;
 use gantry_model::names::SecretName;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
@@ -448,17 +449,20 @@ fn apply_control(
 
 fn complete_job(record: &WorkflowRecord, job: &StepJob, at: Timestamp) -> NewJob {
     let defaults = &record.job_defaults;
-    let own_reason = Reason {
-        source: WORKFLOW_SOURCE.to_owned(),
-        text: record.id.to_string(),
-        at_ns: at.0.saturating_mul(1_000),
-    };
+    let own_reason = Reason::new(WORKFLOW_SOURCE, record.id.to_string(), at);
     let mut ops = job.ops.clone();
     for op in &mut ops {
         let mut reason = defaults.reason.clone();
         reason.append(&mut op.common.reason);
         reason.push(own_reason.clone());
         op.common.reason = reason;
+        op.common.origin = match op.common.origin {
+            Origin::Repair { .. } => {
+                Origin::Repair { user: defaults.origin.user().map(str::to_owned) }
+            }
+            // A client cannot pose as the master through a workflow.
+            _ => Origin::from_user(defaults.origin.user()),
+        };
         op.common.priority = defaults.priority;
         op.common.debug_level = defaults.debug_level;
     }

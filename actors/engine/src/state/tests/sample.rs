@@ -14,6 +14,7 @@ use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, JobId, MasterTerm, NodeUuid, Revision,
     RunEpoch, Serial,
 };
+use gantry_model::jobs::Origin;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::PlanRecord;
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
@@ -141,6 +142,7 @@ pub(crate) fn token(secret_hash: &str, expires: Timestamp) -> JoinTokenRecord {
         join_options: JoinOptions::default(),
         readd: None,
         priority: 0,
+        origin: Origin::Program,
         reason: Vec::new(),
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::query::instance_problems;
-use gantry_engine::state::{ClusterState, REPAIR_SOURCE, StepJob};
+use gantry_engine::state::{ClusterState, StepJob};
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::ids::{JobId, NodeUuid};
+use gantry_model::jobs::Origin;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{JobStatus, OpCode, OpRequest, Precondition, TestDelay};
 use gantry_model::query::DiskHealth;
@@ -82,9 +83,8 @@ pub(super) fn plan_pass(
 fn find_busy_objects(state: &ClusterState) -> Vec<TagObject> {
     let mut busy = Vec::new();
     for job in state.unfinished.iter().filter_map(|id| state.jobs.get(id)) {
-        let own = job.ops.iter().filter(|op| {
-            op.input.common.reason.iter().any(|reason| reason.source == REPAIR_SOURCE)
-        });
+        let own =
+            job.ops.iter().filter(|op| matches!(op.input.common.origin, Origin::Repair { .. }));
         busy.extend(own.filter_map(|op| object_of(&op.input.op)));
     }
     busy
@@ -106,11 +106,9 @@ fn object_of(op: &OpCode) -> Option<TagObject> {
 /// Marks the opcodes as those of an automatic repair.
 pub(super) fn add_reason(mut ops: Vec<OpRequest>, now: Timestamp) -> Vec<OpRequest> {
     for op in &mut ops {
-        op.common.reason.push(Reason {
-            source: REPAIR_SOURCE.to_owned(),
-            text: "automatic repair".to_owned(),
-            at_ns: now.0.saturating_mul(1_000),
-        });
+        op.common.origin = Origin::Repair { user: None };
+        // The source is the same as in Ganeti.
+        op.common.reason.push(Reason::new("harep", "automatic repair", now));
     }
     ops
 }

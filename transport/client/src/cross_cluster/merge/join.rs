@@ -123,6 +123,7 @@ impl Merger<'_> {
             join_options: JoinOptions::default(),
             readd: Some(Box::default()),
             priority: 0,
+            origin: self.options.jobs.origin.clone(),
             reason: self.options.jobs.reason.clone(),
         };
         let issued =
