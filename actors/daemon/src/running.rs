@@ -284,12 +284,6 @@ impl RunningNode {
         self.serving.address
     }
 
-    /// The address of the metrics endpoint, if it is enabled.
-    #[must_use]
-    pub fn metrics_address(&self) -> Option<SocketAddr> {
-        self.serving.metrics.as_ref().map(MetricsServer::address)
-    }
-
     /// The actor system, for embedders that add their own actors.
     #[must_use]
     pub fn system(&self) -> &System {

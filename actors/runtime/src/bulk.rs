@@ -8,9 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gantry_link::{
-    BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRefusal, BulkStream, Link, Peer,
-};
+use gantry_link::{BulkAcceptor, BulkError, BulkOpen, BulkRefusal, BulkStream, Link, Peer};
 use gantry_wire::{Access, CodecError, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -82,15 +80,6 @@ impl Bulk {
         let link = self.link("this one")?;
         let acceptor = TypedAcceptor::<K, _, _> { check, on_accept, kind: PhantomData };
         link.accept_bulk(K::KIND, Arc::new(acceptor));
-        Ok(())
-    }
-
-    /// Limits the combined send rate of all transfers from this node.
-    ///
-    /// # Errors
-    /// [`BulkError::Unreachable`] if the system has no link yet.
-    pub fn set_rate(&self, rate: BulkRate) -> Result<(), BulkError> {
-        self.link("this one")?.set_bulk_rate(rate);
         Ok(())
     }
 }

@@ -35,7 +35,6 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves metrics until it is dropped.
 pub(crate) struct MetricsServer {
-    address: SocketAddr,
     task: TaskHandle,
 }
 
@@ -55,12 +54,7 @@ impl MetricsServer {
         let task =
             sources.system.clone().spawn_essential("metrics", serve(listener, Arc::new(sources)));
         tracing::info!(%address, "serving metrics");
-        Ok(Self { address, task })
-    }
-
-    /// The bound address.
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
+        Ok(Self { task })
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::listing::{Listing, list};
-use gantry_framework::options::{ListArgs, UnitsArgs};
+use gantry_framework::options::ListArgs;
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::filter::RowSelection;
 use gantry_model::query::Resource;
@@ -31,15 +31,12 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     loop {
-        let listing = Listing {
-            resource: Resource::Lock,
-            selection: RowSelection::Names(Vec::new()),
-            extra_filter: None,
-            archived: false,
-            default_fields: &DEFAULT_FIELDS,
-            args: &args.list,
-            units: UnitsArgs::default(),
-        };
+        let listing = Listing::new(
+            Resource::Lock,
+            RowSelection::Names(Vec::new()),
+            &DEFAULT_FIELDS,
+            &args.list,
+        );
         list(ctx, listing).await?;
         match args.interval {
             // `--json` prints a single document, so it never repeats.

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::listing::{Listing, list};
-use gantry_framework::options::{ListArgs, UnitsArgs};
+use gantry_framework::options::ListArgs;
 use gantry_framework::parse::filter::RowSelection;
 use gantry_model::query::Resource;
 
@@ -27,14 +27,6 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let selection = RowSelection::Names(args.names);
-    let listing = Listing {
-        resource: Resource::Filter,
-        selection,
-        extra_filter: None,
-        archived: false,
-        default_fields: &DEFAULT_FIELDS,
-        args: &args.list,
-        units: UnitsArgs::default(),
-    };
+    let listing = Listing::new(Resource::Filter, selection, &DEFAULT_FIELDS, &args.list);
     list(ctx, listing).await
 }

@@ -103,7 +103,6 @@ pub(super) struct Target {
 
 impl View for Target {
     const RESOURCE: Resource = Resource::Instance;
-    const OPTIONAL_FIELDS: &'static [&'static str] = &["start_order", "start_delay"];
 }
 
 /// An instance with all the fields by which it can be selected.
@@ -117,13 +116,12 @@ struct Candidate {
     primary: NodeName,
     #[serde(rename = "snodes")]
     secondaries: Vec<NodeName>,
-    forthcoming: Option<bool>,
+    forthcoming: bool,
     tags: Vec<String>,
 }
 
 impl View for Candidate {
     const RESOURCE: Resource = Resource::Instance;
-    const OPTIONAL_FIELDS: &'static [&'static str] = &["start_order", "start_delay", "forthcoming"];
 }
 
 #[derive(Deserialize)]
@@ -302,7 +300,7 @@ async fn select_matching(
         start_order,
         start_delay,
     };
-    let existing = instances.into_iter().filter(|instance| instance.forthcoming != Some(true));
+    let existing = instances.into_iter().filter(|instance| !instance.forthcoming);
     Ok(existing.filter(predicate).map(target).collect())
 }
 

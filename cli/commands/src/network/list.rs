@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::history::AtArgs;
 use gantry_framework::listing::{Listing, list};
-use gantry_framework::options::{FilterArgs, ListArgs, UnitsArgs};
+use gantry_framework::options::{FilterArgs, ListArgs};
 use gantry_framework::parse::filter::{RowKey, parse_row_selection};
 use gantry_model::query::Resource;
 
@@ -33,14 +33,6 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.apply(ctx).await?;
     let selection = parse_row_selection(&args.names, args.filter.force_filter, RowKey::Name)?;
-    let listing = Listing {
-        resource: Resource::Network,
-        selection,
-        extra_filter: None,
-        archived: false,
-        default_fields: &DEFAULT_FIELDS,
-        args: &args.list,
-        units: UnitsArgs::default(),
-    };
+    let listing = Listing::new(Resource::Network, selection, &DEFAULT_FIELDS, &args.list);
     list(ctx, listing).await
 }

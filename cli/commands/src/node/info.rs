@@ -34,14 +34,13 @@ struct NodeDetails {
     #[serde(rename = "pinst_list")]
     primary_instances: Vec<InstanceName>,
     #[serde(rename = "sinst_list")]
-    secondary_instances: Option<Vec<InstanceName>>,
+    secondary_instances: Vec<InstanceName>,
     ndparams: Parameters,
     custom_ndparams: Parameters,
 }
 
 impl View for NodeDetails {
     const RESOURCE: Resource = Resource::Node;
-    const OPTIONAL_FIELDS: &'static [&'static str] = &["sinst_list"];
 }
 
 /// Show the configuration of nodes
@@ -114,9 +113,7 @@ fn node_info(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
         entries.push(("tags", Info::words(&node.tags)));
     }
     entries.push(("primary for instances", list(&node.primary_instances)));
-    if let Some(names) = &node.secondary_instances {
-        entries.push(("secondary for instances", list(names)));
-    }
+    entries.push(("secondary for instances", list(&node.secondary_instances)));
     entries.push(("node parameters", node_parameters(node, group)));
     Info::map(entries)
 }

@@ -35,14 +35,6 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.apply(ctx).await?;
     let selection = parse_row_selection(&args.names, args.filter.force_filter, RowKey::Name)?;
-    let listing = Listing {
-        resource: Resource::Node,
-        selection,
-        extra_filter: None,
-        archived: false,
-        default_fields: &DEFAULT_FIELDS,
-        args: &args.list,
-        units: args.units,
-    };
-    list(ctx, listing).await
+    let listing = Listing::new(Resource::Node, selection, &DEFAULT_FIELDS, &args.list);
+    list(ctx, Listing { units: args.units, ..listing }).await
 }

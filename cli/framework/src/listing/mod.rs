@@ -32,6 +32,28 @@ pub struct Listing<'a> {
     pub units: UnitsArgs,
 }
 
+impl<'a> Listing<'a> {
+    /// A list of the selected rows, without archived jobs and with the default units.
+    #[must_use]
+    pub fn new(
+        resource: Resource,
+        selection: RowSelection,
+        default_fields: &'a [&'a str],
+        args: &'a ListArgs,
+    ) -> Self {
+        let units = UnitsArgs::default();
+        Self {
+            resource,
+            selection,
+            extra_filter: None,
+            archived: false,
+            default_fields,
+            args,
+            units,
+        }
+    }
+}
+
 /// Queries a table and prints it.
 ///
 /// # Errors

@@ -190,12 +190,6 @@ impl Trust {
         (!self.authorities.is_empty()).then_some(self)
     }
 
-    /// The fingerprints of the CAs, in order.
-    #[must_use]
-    pub fn fingerprints(&self) -> Vec<Fingerprint> {
-        self.authorities.iter().map(|der| Fingerprint::from_der(der)).collect()
-    }
-
     /// Trusts the CA at the end of the chain of `credentials`.
     #[must_use]
     pub fn from_credentials(credentials: &Credentials) -> Self {
