@@ -12,6 +12,7 @@ mod clients;
 mod clones;
 mod determinism;
 mod disk_faults;
+mod event_watch;
 mod failover;
 mod fair_queue;
 mod fencing;

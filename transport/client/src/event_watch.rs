@@ -1,16 +1,13 @@
 //! Follows the events of a cluster across reconnects and leader changes.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use futures_util::Stream;
-use gantry_model::messages::{Event, EventCursor};
+use gantry_model::messages::{Event, EventCursor, JOB_WAIT_MAX, QueryEvents, cluster_path};
+use gantry_model::units::Millis;
 
-use crate::{Client, ClientError};
-
-/// The pause after a query that found no events. A longer one delays events; a shorter one sends
-/// more queries to the master.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+use crate::retry::RetryState;
+use crate::{ATTEMPT_TIMEOUT, Client, ClientError, WATCH_TIMEOUT};
 
 /// Why an [`EventWatch`] has no next event. The watch remains usable.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +22,7 @@ pub enum EventWatchError {
 }
 
 /// The events of a cluster, oldest first: jobs, changes of the configuration, and guests that
-/// start or stop.
+/// start or stop. The master holds each request until it has an event, so nothing is polled.
 #[derive(Debug)]
 pub struct EventWatch {
     client: Client,
@@ -56,15 +53,20 @@ impl EventWatch {
             if let Some(event) = self.unread.pop_front() {
                 return Ok(event);
             }
-            let batch = self.client.poll_events(Some(self.cursor.clone())).await;
+            let wait = Millis(JOB_WAIT_MAX.as_secs() * 1_000);
+            let message = QueryEvents { after: Some(self.cursor.clone()), wait };
+            let attempts = RetryState::new(WATCH_TIMEOUT, JOB_WAIT_MAX + ATTEMPT_TIMEOUT);
+            let batch = self
+                .client
+                .ask_with_retry(&cluster_path(), &message, None, attempts, |reply| {
+                    reply.map_err(ClientError::Fault)
+                })
+                .await;
             let batch = batch.map_err(|error| EventWatchError::Query(Box::new(error)))?;
             self.cursor = batch.cursor;
             self.unread = batch.events.into();
             if batch.is_truncated {
                 return Err(EventWatchError::Missed);
-            }
-            if self.unread.is_empty() {
-                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use gantry_model::ids::Revision;
 use gantry_model::messages::{EventBatch, EventCursor, QueryEvents, QueryHistory, cluster_path};
+use gantry_model::units::Millis;
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -24,12 +25,12 @@ impl Client {
         self.read(&cluster_path(), query).await
     }
 
-    /// Returns the events after the cursor of an earlier reply. This does not block, so pause
-    /// between calls. Without a cursor, the reply has no events.
+    /// Returns the events after the cursor of an earlier reply. This does not block, unlike
+    /// [`Client::watch_events`]. Without a cursor, the reply has no events.
     ///
     /// # Errors
     /// As [`Client::query_history`].
     pub async fn poll_events(&self, after: Option<EventCursor>) -> Result<EventBatch, ClientError> {
-        self.read(&cluster_path(), &QueryEvents { after }).await
+        self.read(&cluster_path(), &QueryEvents { after, wait: Millis(0) }).await
     }
 }

@@ -4,20 +4,26 @@
 //! along the way. Nothing is cached between queries.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use gantry_engine::state::{ClusterState, HistoryEvent, HistoryRecord, author_of};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, Revision};
 use gantry_model::jobs::JobRecord;
 use gantry_model::messages::{
-    EVENTS_MAX, Event, EventBatch, EventCursor, EventKind, QueryEvents, QueryHistory,
+    EVENTS_MAX, Event, EventBatch, EventCursor, EventKind, JOB_WAIT_MAX, QueryEvents, QueryHistory,
 };
 use gantry_model::opcodes::JobStatus;
-use gantry_runtime::{Context, Handler, Reply};
+use gantry_runtime::{Context, Delivery, Handler, Reply};
 use gantry_store::HistoryPage;
 
 use super::ClusterActor;
+use super::query_pool::is_read_only;
 use crate::context::MasterContext;
+
+/// Maximum number of clients that wait for events. Each is a task of the cluster actor, which stops
+/// receiving messages when it has too many. Read-only clients get half, to leave room for others.
+const WATCHERS_MAX: usize = 1_024;
 
 /// Iterates over the history, newest record first.
 struct HistoryWalker<'a> {
@@ -235,11 +241,56 @@ impl Handler<QueryHistory> for ClusterActor {
     }
 }
 
+/// Whether nothing has happened since the cursor. Without a new job, the unfinished ones can only
+/// become fewer, so it is enough to count them.
+fn is_current(cursor: &EventCursor, state: &ClusterState) -> bool {
+    cursor.position == state.history.count
+        && cursor.last_job == state.last_job
+        && cursor.unfinished.len() == state.unfinished.len()
+}
+
 impl Handler<QueryEvents> for ClusterActor {
     fn handle(
         &mut self,
-        message: QueryEvents,
+        QueryEvents { after, wait }: QueryEvents,
         reply: Reply<Result<EventBatch, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let delivery = ctx.delivery().clone();
+        // Subscribe before reading the state, so that no change falls between the two.
+        let mut revisions = self.context.store.revision_watch();
+        let cursor = match after {
+            Some(cursor) if wait.0 > 0 && is_current(&cursor, &self.context.state()) => cursor,
+            after => return self.answer_events(after, reply, &delivery, ctx),
+        };
+        let limit = if is_read_only(&delivery) { WATCHERS_MAX / 2 } else { WATCHERS_MAX };
+        if self.n_event_watchers >= limit {
+            let text = "too many clients are waiting for events";
+            return reply.send(Err(Fault::new(FaultCode::NotStarted, text)));
+        }
+        self.n_event_watchers += 1;
+        let context = self.context.clone();
+        let waiting = async move {
+            let change = async {
+                while revisions.changed().await.is_ok() && is_current(&cursor, &context.state()) {}
+            };
+            let _timed_out =
+                tokio::time::timeout(JOB_WAIT_MAX.min(Duration::from(wait)), change).await;
+            cursor
+        };
+        ctx.spawn_then(waiting, move |actor, cursor, ctx| {
+            actor.n_event_watchers -= 1;
+            actor.answer_events(Some(cursor), reply, &delivery, ctx);
+        });
+    }
+}
+
+impl ClusterActor {
+    fn answer_events(
+        &self,
+        after: Option<EventCursor>,
+        reply: Reply<Result<EventBatch, Fault>>,
+        delivery: &Delivery,
         ctx: &mut Context<Self>,
     ) {
         let state = match self.context.verified_state() {
@@ -247,11 +298,11 @@ impl Handler<QueryEvents> for ClusterActor {
             Err(fault) => return reply.send(Err(fault)),
         };
         let cursor = current_cursor(&state);
-        let Some(after) = message.after.filter(|after| *after != cursor) else {
+        let Some(after) = after.filter(|after| *after != cursor) else {
             return reply.send(Ok(EventBatch { cursor, ..EventBatch::default() }));
         };
         let context = self.context.clone();
-        let permit = self.query_pool.admit(ctx.delivery());
+        let permit = self.query_pool.admit(delivery);
         let reading = async move {
             let permit = permit?;
             let _turn = permit.acquire().await;

@@ -82,6 +82,7 @@ pub(crate) struct ClusterActor {
     observed_version: u64,
     baselines: changed_instances::Baselines,
     query_pool: QueryPool,
+    n_event_watchers: usize,
     /// When this actor started to collect reports.
     started_at: Instant,
     /// Guests whose status may have changed and is not in the log yet.
@@ -124,6 +125,7 @@ impl ClusterActor {
             observed_version: 0,
             baselines: changed_instances::Baselines::default(),
             query_pool: QueryPool::default(),
+            n_event_watchers: 0,
             started_at,
             status_changes: StatusChanges::default(),
             is_writing_transitions: false,

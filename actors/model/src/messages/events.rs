@@ -8,7 +8,7 @@ use crate::jobs::plan::PlannedChange;
 use crate::names::ProjectName;
 use crate::opcodes::JobStatus;
 use crate::transitions::TransitionCause;
-use crate::units::Timestamp;
+use crate::units::{Millis, Timestamp};
 
 /// Maximum number of events in one answer. A higher limit might not fit into a message.
 pub const EVENTS_MAX: usize = 2_000;
@@ -96,6 +96,9 @@ pub struct EventCursor {
 pub struct QueryEvents {
     /// `None` only asks for a cursor.
     pub after: Option<EventCursor>,
+    /// How long the master holds the request while there is nothing new; capped at
+    /// [`JOB_WAIT_MAX`](super::JOB_WAIT_MAX).
+    pub wait: Millis,
 }
 
 /// A batch of events, and the cursor from which to continue.
