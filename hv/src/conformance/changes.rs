@@ -1,6 +1,6 @@
 //! Conformance tests for ballooning and hotplug.
 
-use gantry_model::config::{Nic, NicOverrides, Volume};
+use gantry_model::config::{Nic, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, NicUuid};
 use gantry_model::units::MiB;
@@ -33,19 +33,8 @@ pub async fn hotplug_is_idempotent(fixture: &mut dyn Fixture) {
     let (mut other, mut attached) = fixture.guest();
     let id = Uuid::from_u128(0x407 << 96);
     let disk = Volume { uuid: DiskUuid(id), instance, index: 1, ..other.disks.remove(0) };
-    let mac = "aa:00:00:00:04:07".to_owned();
-    let nicparams = NicOverrides::default();
-    let nic = Nic {
-        network: None,
-        uuid: NicUuid(id),
-        mac,
-        ip: None,
-        ip6: None,
-        mtu: None,
-        name: None,
-        nicparams,
-        firewall: Default::default(),
-    };
+    let mac = "aa:00:00:00:04:07".parse().expect("valid");
+    let nic = Nic::new(NicUuid(id), mac);
     let hv = fixture.hypervisor();
     let hotplug = hv.capabilities().hotplug.expect("has hotplug");
     let before = hotplug.devices(instance).await.expect("asks");

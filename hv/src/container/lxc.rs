@@ -108,7 +108,8 @@ fn render_config(guest: &Guest, params: &LxcParams) -> String {
         let link = nic.nicparams.link.as_deref().unwrap_or_default();
         let own_name = veth::veth_name(nic);
         let peer = own_name.as_deref().map_or(("link", link), |name| ("veth.pair", name));
-        let values = [("type", "veth"), peer, ("hwaddr", &nic.mac), ("flags", "up")];
+        let mac = nic.mac.to_string();
+        let values = [("type", "veth"), peer, ("hwaddr", &mac), ("flags", "up")];
         lines.extend(values.map(|(key, value)| format!("lxc.net.{index}.{key} = {value}")));
         lines.extend(nic.mtu.map(|mtu| format!("lxc.net.{index}.mtu = {mtu}")));
         // LXC itself gives the host end a high MAC address and the MTU of the bridge.

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use gantry_host::NodeResources;
+use gantry_model::config::MacAddress;
 use gantry_model::config::machine::{
     Attachment, DeviceLabel, Devices, DiskDevice, NicDevice, PciAddress,
 };
@@ -49,7 +50,7 @@ enum Argument {
 #[derive(Debug, Deserialize)]
 struct RuntimeNic {
     uuid: NicUuid,
-    mac: String,
+    mac: MacAddress,
     ip: Option<IpAddr>,
     network: Option<NetworkUuid>,
     nicparams: NicOverrides,
@@ -169,7 +170,7 @@ impl Runtime {
         for running in &self.nics {
             let nic = configured.nics.iter().find(|nic| nic.uuid == running.uuid);
             spec.nics.push(Nic {
-                mac: running.mac.clone(),
+                mac: running.mac,
                 ip: running.ip,
                 network: running.network,
                 nicparams: running.nicparams.clone(),

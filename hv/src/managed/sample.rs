@@ -36,17 +36,7 @@ pub(crate) fn guest(session: &Session, hvparams: HvParams) -> Arc<Guest> {
     let nicparams =
         NicOverrides { mode: Some(NicMode::Bridged), link: Some("xen-br0".into()), vlan: None };
     let mac = "aa:00:00:00:00:01".to_owned();
-    let nic = Nic {
-        uuid: NicUuid(ID),
-        mac,
-        ip: None,
-        ip6: None,
-        mtu: None,
-        name: None,
-        network: None,
-        nicparams,
-        firewall: Default::default(),
-    };
+    let nic = Nic { nicparams, ..Nic::new(NicUuid(ID), mac) };
     let spec = GuestSpec {
         instance: InstanceUuid(ID),
         name: "replayed.invalid".parse().expect("a name"),

@@ -45,19 +45,17 @@ impl Site {
     #[must_use]
     pub fn nic(&self, number: u8) -> Nic {
         Nic {
-            uuid: NicUuid(Uuid::from_u128(u128::from(number) << 96)),
-            mac: format!("aa:00:00:00:00:{number:02x}"),
             ip: Some([192, 0, 2, number].into()),
-            ip6: None,
             mtu: Some(self.mtu),
-            name: None,
-            network: None,
             nicparams: NicOverrides {
                 mode: Some(self.mode),
                 link: Some(self.link.clone()),
                 vlan: Some(String::new()),
             },
-            firewall: Default::default(),
+            ..Nic::new(
+                NicUuid(Uuid::from_u128(u128::from(number) << 96)),
+                format!("aa:00:00:00:00:{number:02x}").parse().expect("valid"),
+            )
         }
     }
 

@@ -140,7 +140,7 @@ pub(crate) fn script_environment<'a>(
     let link = nic.nicparams.link.clone().unwrap_or_default();
     let mut env = vec![
         ("INSTANCE", spec.name.to_string()),
-        ("MAC", nic.mac.clone()),
+        ("MAC", nic.mac.to_string()),
         ("MODE", mode.to_owned()),
         ("INTERFACE", interface.to_owned()),
         ("INTERFACE_INDEX", nic_idx.to_string()),

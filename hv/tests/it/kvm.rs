@@ -10,7 +10,7 @@ use gantry_host::{Command, CommandRunner, ProcessIdentity, RealRunner, find_by_a
 use gantry_hv::conformance::Fixture;
 use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
 use gantry_hv::{GuestChange, GuestIntent, HvError, Hypervisor, StoppedBy};
-use gantry_model::config::{GuestSpec, Nic, NicOverrides};
+use gantry_model::config::{GuestSpec, Nic};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::{DiskType, KvmParams, RebootBehavior, SecurityModel};
@@ -199,17 +199,7 @@ async fn other_disks_machines_and_interfaces_boot_too() {
         let (spec, disks) = fixture.guest();
         let mut spec = with_params(spec, change);
         let uuid = gantry_model::ids::NicUuid(Uuid::from_u128(3));
-        spec.nics = vec![Nic {
-            network: None,
-            firewall: Default::default(),
-            uuid,
-            mac: "aa:00:00:00:00:01".into(),
-            ip: None,
-            ip6: None,
-            mtu: None,
-            name: None,
-            nicparams: NicOverrides::default(),
-        }];
+        spec.nics = vec![Nic::new(uuid, "aa:00:00:00:00:01".parse().expect("valid"))];
         boot(&fixture, &spec, &disks).await;
         let stopped =
             fixture.hypervisor().stop(spec.instance, TEST_TIMEOUT.into()).await.expect("stops");

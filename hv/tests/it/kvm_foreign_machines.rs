@@ -13,7 +13,7 @@ use gantry_model::config::machine::PciAddress::Slot;
 use gantry_model::config::machine::{
     Attachment, Board, Bridge, BridgeModel, Controller, DiskDevice, NicDevice, PciAddress, UsbModel,
 };
-use gantry_model::config::{GuestSpec, Nic, NicOverrides, Volume};
+use gantry_model::config::{GuestSpec, Nic, Volume};
 use gantry_model::ids::{DiskUuid, NicUuid};
 use gantry_model::params::{GraphicsCard, KvmParams};
 use serde_json::Value;
@@ -136,17 +136,8 @@ fn libvirt_pc(fixture: &KvmFixture) -> Description {
 
 async fn boot_described(fixture: &mut KvmFixture, description: Description) -> GuestSpec {
     let (mut spec, disks) = fixture.guest();
-    let nic = Nic {
-        network: None,
-        firewall: Default::default(),
-        uuid: NicUuid(Uuid::from_u128(1 << 96)),
-        mac: "52:54:00:00:00:01".into(),
-        ip: None,
-        ip6: None,
-        mtu: None,
-        name: None,
-        nicparams: NicOverrides::default(),
-    };
+    let nic =
+        Nic::new(NicUuid(Uuid::from_u128(1 << 96)), "52:54:00:00:00:01".parse().expect("valid"));
     let attach = |address| Attachment { position: 0, pci: Some(address), boots: true };
     let disk = DiskDevice { attachment: attach(description.disk), ..DiskDevice::default() };
     let card =

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use gantry_hv::conformance::Fixture;
 use gantry_hv::{Device, HvError};
-use gantry_model::config::{DiskLocation, FirmwareDisk, GuestSpec, Nic, NicOverrides, Volume};
+use gantry_model::config::{DiskLocation, FirmwareDisk, GuestSpec, Nic, Volume};
 use gantry_model::ids::{DiskUuid, NicUuid};
 use gantry_model::params::{
     BootDevice, DiskAio, DiskCache, DiskType, Firmware, KvmOverrides, KvmParams, ParamKind,
@@ -227,16 +227,11 @@ impl Matrix {
             sources.push(Device::Path(path));
         }
         spec.nics = (0..n_nics)
-            .map(|index| Nic {
-                network: None,
-                firewall: Default::default(),
-                uuid: NicUuid(Uuid::from_u128((u128::from(index) << 96) + 0x41c)),
-                mac: format!("aa:00:00:00:00:{index:02x}"),
-                ip: None,
-                ip6: None,
-                mtu: None,
-                name: None,
-                nicparams: NicOverrides::default(),
+            .map(|index| {
+                Nic::new(
+                    NicUuid(Uuid::from_u128((u128::from(index) << 96) + 0x41c)),
+                    format!("aa:00:00:00:00:{index:02x}").parse().expect("valid"),
+                )
             })
             .collect();
         let port = u16::try_from(self.n_started % VNC_PORTS.len()).expect("a port");

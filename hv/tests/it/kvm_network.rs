@@ -23,19 +23,17 @@ async fn ip(args: &[&str]) {
 
 fn nic(number: u32, mode: NicMode, link: &str) -> Nic {
     Nic {
-        network: None,
-        firewall: Default::default(),
-        uuid: NicUuid(Uuid::from_u128(u128::from(number) << 96)),
-        mac: format!("aa:00:00:00:00:0{number}"),
         ip: "192.0.2.7".parse().ok(),
-        ip6: None,
-        mtu: None,
         name: Some("lan".into()),
         nicparams: NicOverrides {
             mode: Some(mode),
             link: Some(link.into()),
             vlan: Some(String::new()),
         },
+        ..Nic::new(
+            NicUuid(Uuid::from_u128(u128::from(number) << 96)),
+            format!("aa:00:00:00:00:0{number}").parse().expect("valid"),
+        )
     }
 }
 

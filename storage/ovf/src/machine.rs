@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use gantry_model::config::exports::{ORIGINAL_NAME_KEY, Section};
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
-use gantry_model::config::{DISKS_MAX, NICS_MAX, NicMode, parse_mac};
+use gantry_model::config::{DISKS_MAX, MacAddress, NICS_MAX, NicMode};
 use gantry_model::names::{NameError, is_device_name};
 use gantry_model::opcodes::IpChoice;
 use gantry_model::params::{BackendOverrides, HypervisorKind, ParamError};
@@ -224,7 +224,7 @@ impl Disk {
 pub(crate) fn check_nic(nic: &Section) -> Result<(), NicError> {
     for (key, value) in nic {
         let error = match key.as_str() {
-            "mac" if value != "generate" && parse_mac(value).is_err() => {
+            "mac" if value != "generate" && value.parse::<MacAddress>().is_err() => {
                 NicError::Mac(value.clone())
             }
             "ip" if value.parse::<IpChoice>().is_err() => NicError::Ip(value.clone()),

@@ -37,7 +37,8 @@ use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::replicas::ReplicaSet;
 use gantry_model::config::trust::{ClusterTrust, SealedSecret};
 use gantry_model::config::{
-    Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup, Successor,
+    Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, MacAddress, Network, Node,
+    NodeGroup, Successor,
 };
 use gantry_model::ids::{
     DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, MasterTerm, NetworkUuid, NodeUuid,
@@ -141,7 +142,7 @@ pub struct ClusterState {
     pub replicas: OrdMap<DiskUuid, ReplicaSet>,
     /// Instances by the MAC addresses of their NICs. This index keeps MAC addresses unique.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, InstanceUuid>"))]
-    pub macs: OrdMap<String, InstanceUuid>,
+    pub macs: OrdMap<MacAddress, InstanceUuid>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<NetworkUuid, Network>"))]
     pub networks: OrdMap<NetworkUuid, Arc<Network>>,
     /// The instance that uses each address of a network. Its creation may still be in progress.

@@ -55,7 +55,7 @@ pub use instance_settings::{
 pub use master_ip::{InvalidMasterIp, MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings};
 pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};
 pub use network_options::{NetworkOptions, ROUTED_GATEWAY, ROUTED_GATEWAY6};
-pub use nic::{NICS_MAX, Nic, NicError, NicOverrides, NicParams, VLAN_MAX, Vlans, parse_mac};
+pub use nic::{MacAddress, NICS_MAX, Nic, NicError, NicOverrides, NicParams, VLAN_MAX, Vlans};
 pub use nic_mode::{LinkKind, ModeFeatures, NicMode, PacketFilter};
 pub use node::{
     JoinOptions, JoinOptionsError, Node, ResourceStates, change_own_parameters, check_states,

@@ -8,6 +8,7 @@ use super::firewall::NicFirewall;
 use super::nic_mode::{LinkKind, NicMode};
 use crate::ids::{NetworkUuid, NicUuid};
 use crate::params::is_interface;
+use crate::text::as_text;
 
 /// Maximum number of NICs of an instance, as in Ganeti. Fields such as `nic.mac/7` rely on it.
 pub const NICS_MAX: usize = 8;
@@ -162,13 +163,41 @@ impl NicOverrides {
     }
 }
 
+/// A unicast MAC address, written as six hexadecimal bytes with colons.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MacAddress(pub [u8; 6]);
+
+impl std::str::FromStr for MacAddress {
+    type Err = NicError;
+
+    fn from_str(text: &str) -> Result<Self, NicError> {
+        let byte = |digits: &str| {
+            let is_byte = digits.len() == 2 && digits.bytes().all(|b| b.is_ascii_hexdigit());
+            u8::from_str_radix(digits, 16).ok().filter(|_| is_byte)
+        };
+        let bytes: Option<Vec<u8>> = text.split(':').map(byte).collect();
+        match bytes.map(<[u8; 6]>::try_from) {
+            // The lowest bit of the first byte marks a multicast address.
+            Some(Ok(bytes)) if bytes[0] & 1 == 0 => Ok(Self(bytes)),
+            _ => Err(NicError::BadMac(text.to_owned())),
+        }
+    }
+}
+
+impl std::fmt::Display for MacAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(&self.0.map(|byte| format!("{byte:02x}")).join(":"))
+    }
+}
+
+as_text!(MacAddress);
+
 /// A network interface of a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Nic {
     pub uuid: NicUuid,
-    /// Six bytes in hexadecimal with colons.
-    pub mac: String,
+    pub mac: MacAddress,
     /// The IP address, if known. It can be an IPv6 address only while `ip6` is unset.
     pub ip: Option<IpAddr>,
     /// An IPv6 address in addition to `ip`. Not in Ganeti.
@@ -191,6 +220,22 @@ pub struct Nic {
 }
 
 impl Nic {
+    /// A NIC without an address, a network or parameters of its own.
+    #[must_use]
+    pub fn new(uuid: NicUuid, mac: MacAddress) -> Self {
+        Self {
+            uuid,
+            mac,
+            ip: None,
+            ip6: None,
+            mtu: None,
+            name: None,
+            network: None,
+            nicparams: NicOverrides::default(),
+            firewall: NicFirewall::default(),
+        }
+    }
+
     /// Whether the node reaches the guest by routes to its addresses. The mode must be filled in.
     #[must_use]
     pub fn is_routed(&self) -> bool {
@@ -203,43 +248,16 @@ impl Nic {
         self.nicparams.mode.is_some_and(|mode| mode.link_kind().is_linux_bridge())
     }
 
-    /// The bytes of the MAC address. Malformed text gives zeros, from which a bridge accepts no
-    /// frame.
-    #[must_use]
-    pub fn mac_bytes(&self) -> [u8; 6] {
-        let number = u64::from_str_radix(&self.mac.replace(':', ""), 16).unwrap_or_default();
-        let [_, _, bytes @ ..] = number.to_be_bytes();
-        bytes
-    }
-
     /// The link-local address that a guest derives from the MAC address (RFC 4291, appendix A).
     #[must_use]
     pub fn link_local_address(&self) -> Ipv6Addr {
-        let [a, b, c, d, e, f] = self.mac_bytes();
+        let [a, b, c, d, e, f] = self.mac.0;
         Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
     }
 
     /// The NIC's addresses: at most one of each family, IPv4 first.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.ip.into_iter().chain(self.ip6)
-    }
-}
-
-/// Parses a unicast MAC address and returns it in the stored, lower-case form.
-///
-/// # Errors
-/// [`NicError::BadMac`] if the text is malformed or a multicast address.
-pub fn parse_mac(text: &str) -> Result<String, NicError> {
-    let invalid = || NicError::BadMac(text.to_owned());
-    let bytes: Vec<&str> = text.split(':').collect();
-    let is_byte = |byte: &&str| byte.len() == 2 && byte.bytes().all(|b| b.is_ascii_hexdigit());
-    if bytes.len() != 6 || !bytes.iter().all(is_byte) {
-        return Err(invalid());
-    }
-    match u8::from_str_radix(bytes[0], 16) {
-        // The lowest bit of the first byte marks a multicast address.
-        Ok(first) if first & 1 == 0 => Ok(text.to_ascii_lowercase()),
-        _ => Err(invalid()),
     }
 }
 
@@ -276,10 +294,11 @@ mod tests {
     // covers: C221
     #[test]
     fn only_well_formed_unicast_macs_are_accepted() {
-        assert_eq!(parse_mac("AA:00:00:12:34:5F").as_deref(), Ok("aa:00:00:12:34:5f"));
+        let mac: MacAddress = "AA:00:00:12:34:5F".parse().expect("valid");
+        assert_eq!(mac.to_string(), "aa:00:00:12:34:5f");
         for bad in ["", "aa:00:00:12:34", "ab:00:00:12:34:56", "aa-00-00-12-34-56", "aa:0:0:1:2:3"]
         {
-            assert!(parse_mac(bad).is_err(), "{bad}");
+            assert!(bad.parse::<MacAddress>().is_err(), "{bad}");
         }
     }
 

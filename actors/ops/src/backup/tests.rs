@@ -70,7 +70,7 @@ fn an_import_recreates_the_same_instance() {
         let cluster = fixture.state.cluster.clone().expect("there");
         let disks: Vec<_> =
             instance.disks.iter().map(|disk| (disk.size, disk.mode, disk.name.clone())).collect();
-        let nics: Vec<_> = instance.nics.iter().map(|nic| (nic.mac.clone(), nic.ip)).collect();
+        let nics: Vec<_> = instance.nics.iter().map(|nic| (nic.mac, nic.ip)).collect();
         let params = (
             instance.hvparams.apply_to(&cluster.hvparams),
             instance.beparams.apply_to(&cluster.beparams),

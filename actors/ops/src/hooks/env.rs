@@ -126,7 +126,7 @@ impl HookEnv {
         let mut env = self
             .set(name("UUID"), nic.uuid)
             .set(name("IP"), nic.ip.map(|ip| ip.to_string()).unwrap_or_default())
-            .set(name("MAC"), &nic.mac)
+            .set(name("MAC"), nic.mac)
             .set(name("MODE"), params.mode)
             .set(name("LINK"), &params.link)
             .set(name("VLAN"), &params.vlan);

@@ -1,6 +1,6 @@
 //! Tests of where hook steps run among an opcode's steps, and of the scripts' environment.
 
-use gantry_model::config::{Nic, NicOverrides};
+use gantry_model::config::Nic;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::jobs::OpRecord;
@@ -328,17 +328,10 @@ fn the_environment_of_a_start_matches_ganeti() {
 }
 
 fn nic() -> Nic {
-    Nic {
-        network: None,
-        firewall: Default::default(),
-        uuid: gantry_model::ids::NicUuid(uuid::Uuid::from_u128(0x70_00)),
-        mac: "aa:00:00:a5:91:58".into(),
-        ip: None,
-        ip6: None,
-        mtu: None,
-        name: None,
-        nicparams: NicOverrides::default(),
-    }
+    Nic::new(
+        gantry_model::ids::NicUuid(uuid::Uuid::from_u128(0x70_00)),
+        "aa:00:00:a5:91:58".parse().expect("valid"),
+    )
 }
 
 /// The environment that Ganeti 3.1 builds, plus `INSTANCE_SECONDARY`.

@@ -75,7 +75,7 @@ pub(super) fn build_instance_env(
         let name = |part: &str| format!("NIC_{index}_{part}");
         let params = defaults.nic_parameters(nic);
         let link = Some(&params.link).filter(|link| !link.is_empty());
-        env.set(name("MAC"), &nic.mac);
+        env.set(name("MAC"), nic.mac);
         env.set(name("UUID"), nic.uuid);
         env.set(name("MODE"), params.mode);
         env.set_optional(name("NAME"), nic.name.as_ref());

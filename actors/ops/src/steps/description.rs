@@ -111,7 +111,7 @@ fn describe_nic(state: &ClusterState, nic: &Nic, devices: &Devices) -> NicDescri
     // The network is given by name, because another cluster does not know its UUID.
     let network = network.and_then(|network| state.networks.get(&network));
     let request = NicRequest {
-        mac: Some(mac),
+        mac: Some(mac.to_string()),
         ip: ip.map(IpChoice::Address),
         ip6: ip6.map(IpChoice::Address),
         name,

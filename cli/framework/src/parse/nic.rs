@@ -1,6 +1,6 @@
 //! Parses the NIC options of a new instance: `--net N:mac=…,ip=…,mode=…,link=…,vlan=…,name=…`.
 
-use gantry_model::config::{NICS_MAX, NicMode, NicOverrides, OrDefault, VLAN_MAX, parse_mac};
+use gantry_model::config::{MacAddress, NICS_MAX, NicMode, NicOverrides, OrDefault, VLAN_MAX};
 use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{IpChoice, NicRequest, PARAMETER_DEFAULT};
 
@@ -137,7 +137,7 @@ fn set_override(overrides: &mut NicOverrides, key: &str, value: &str) -> Result<
 fn parse_mac_option(text: &str) -> Result<Option<String>, ParseError> {
     match text {
         "auto" | "generate" => Ok(None),
-        text => parse_mac(text).map(Some).map_err(|_| {
+        text => text.parse().map(|mac: MacAddress| Some(mac.to_string())).map_err(|_| {
             let expected = "auto, generate, or an address such as aa:00:00:12:34:56";
             ParseError::new("interface mac", text, expected)
         }),

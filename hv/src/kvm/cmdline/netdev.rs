@@ -79,19 +79,7 @@ pub(crate) fn check(nics: &[Nic], n_disks: usize, params: &KvmParams) -> Result<
         );
         return Err(invalid("number of interfaces", nics.len(), &accepted));
     }
-    for nic in nics {
-        if !is_mac(&nic.mac) {
-            let accepted = "six hexadecimal bytes separated by colons";
-            return Err(invalid("mac", &nic.mac, accepted));
-        }
-    }
     Ok(())
-}
-
-fn is_mac(text: &str) -> bool {
-    let bytes: Vec<&str> = text.split(':').collect();
-    let is_byte = |byte: &&str| byte.len() == 2 && byte.bytes().all(|b| b.is_ascii_hexdigit());
-    bytes.len() == 6 && bytes.iter().all(is_byte)
 }
 
 /// Returns how many NICs of the guest's type fit on their bus.

@@ -2,7 +2,7 @@
 //!
 //! covers: H146 H153 H155 H156 H170 H171
 
-use gantry_model::config::{DiskLocation, DiskMode, Nic, NicMode, NicOverrides, Volume};
+use gantry_model::config::{DiskLocation, DiskMode, Nic, NicMode, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid, RunEpoch};
 use gantry_model::names::InstanceName;
 use gantry_model::params::{
@@ -33,17 +33,7 @@ fn disk(index: u32) -> Volume {
 }
 
 fn nic(mac: &str) -> Nic {
-    Nic {
-        network: None,
-        firewall: Default::default(),
-        uuid: NicUuid(Uuid::from_u128(0x41c0_0000 << 96)),
-        mac: mac.to_owned(),
-        ip: None,
-        ip6: None,
-        mtu: None,
-        name: None,
-        nicparams: NicOverrides::default(),
-    }
+    Nic::new(NicUuid(Uuid::from_u128(0x41c0_0000 << 96)), mac.parse().expect("valid"))
 }
 
 fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
@@ -204,8 +194,6 @@ fn nics_without_a_mode_are_unconnected() {
     assert!(line.contains("-netdev hubport,id=net-nic-41c00000-0000-0000,hubid=0"), "{line}");
     assert!(line.contains("virtio-net-pci,addr=0x1c,"), "{line}");
     assert!(line.contains(",mac=aa:00:00:12:34:56,"), "{line}");
-    spec.nics = vec![nic("aa:00:00:12:34:56,x=y")];
-    assert!(check_error(&spec).starts_with("mac "));
 }
 
 #[test]
@@ -480,8 +468,14 @@ fn only_the_first_gateway_is_used_and_only_the_first_nic_uses_dhcp() {
     let network = gantry_model::ids::NetworkUuid(Uuid::nil());
     let variables = [("NETWORK_SUBNET", "192.0.2.0/24"), ("NETWORK_GATEWAY", "192.0.2.1")];
     spec.networks.insert(network, variables.map(|(key, value)| (key.into(), value.into())).into());
-    let nic_with_ip = |ip: &str| Nic { network: Some(network), ip: ip.parse().ok(), ..nic("aa") };
-    spec.nics = vec![nic("aa"), nic_with_ip("192.0.2.7"), nic_with_ip("192.0.2.8"), nic("aa")];
+    let nic_with_ip =
+        |ip: &str| Nic { network: Some(network), ip: ip.parse().ok(), ..nic("aa:00:00:00:00:01") };
+    spec.nics = vec![
+        nic("aa:00:00:00:00:01"),
+        nic_with_ip("192.0.2.7"),
+        nic_with_ip("192.0.2.8"),
+        nic("aa:00:00:00:00:01"),
+    ];
     let config: serde_json::Value =
         serde_json::from_str(&read_seed_file(&spec, "network-config")).expect("JSON");
     let subnets = [0, 1, 2, 3].map(|index| config["config"][index]["subnets"][0].to_string());
@@ -511,7 +505,11 @@ fn seeded_interface(nic: Nic, variables: &[(&str, &str)]) -> serde_json::Value {
 }
 
 fn dual_stack_nic() -> Nic {
-    Nic { ip: "192.0.2.7".parse().ok(), ip6: "2001:db8::7".parse().ok(), ..nic("aa") }
+    Nic {
+        ip: "192.0.2.7".parse().ok(),
+        ip6: "2001:db8::7".parse().ok(),
+        ..nic("aa:00:00:00:00:01")
+    }
 }
 
 #[test]
@@ -564,7 +562,7 @@ fn a_routed_nic_without_a_network_uses_its_node_as_the_gateway() {
 
 #[test]
 fn a_nic_without_an_address_in_an_ipv6_only_network_uses_slaac() {
-    let interface = seeded_interface(nic("aa"), &[("SUBNET6", "2001:db8::/64")]);
+    let interface = seeded_interface(nic("aa:00:00:00:00:01"), &[("SUBNET6", "2001:db8::/64")]);
     assert_eq!(interface["subnets"][0]["type"], "ipv6_slaac");
 }
 

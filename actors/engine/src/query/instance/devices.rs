@@ -257,7 +257,7 @@ macro_rules! by_index {
             $(
                 column!(concat!("nic.mac/", $n), concat!("NicMAC/", $n), Text,
                     concat!("MAC address of ", $nth, " network interface"),
-                    |_, _, instance| nic_at(instance, $n, |nic| text(nic.mac.as_str()))),
+                    |_, _, instance| nic_at(instance, $n, |nic| text(nic.mac.to_string()))),
                 column!(concat!("nic.uuid/", $n), concat!("NicUUID/", $n), Text,
                     concat!("UUID address of ", $nth, " network interface"),
                     |_, _, instance| nic_at(instance, $n, |nic| text(nic.uuid.to_string()))),

@@ -357,7 +357,7 @@ impl ClusterState {
     /// have chosen the same one, in which case the second is refused.
     pub(super) fn reserve_resources(&mut self, instance: &Instance) -> Result<(), Fault> {
         for nic in &instance.nics {
-            if self.macs.insert(nic.mac.clone(), instance.uuid).is_some() {
+            if self.macs.insert(nic.mac, instance.uuid).is_some() {
                 let text = format!("MAC address {} already in use in cluster", nic.mac);
                 return refuse(FaultCode::ResourceNotUnique, text);
             }

@@ -151,7 +151,6 @@ pub fn has_active_snapshot_schedule(instance: &Instance) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::config::NicOverrides;
     use gantry_model::deltas::ConfigDelta;
     use gantry_model::ids::NicUuid;
 
@@ -170,15 +169,11 @@ mod tests {
         let mut log = Log::new();
         for (number, host) in [(1, 1), (2, 1), (3, 2)] {
             let nic = Nic {
-                uuid: NicUuid(instance_id(number).0),
-                mac: format!("aa:00:00:00:00:0{number}"),
                 ip: Some(address(host)),
-                ip6: None,
-                mtu: None,
-                name: None,
-                network: None,
-                nicparams: NicOverrides::default(),
-                firewall: Default::default(),
+                ..Nic::new(
+                    NicUuid(instance_id(number).0),
+                    format!("aa:00:00:00:00:0{number}").parse().expect("valid"),
+                )
             };
             let config = Instance { nics: vec![nic], ..instance(number) };
             log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(config))]);

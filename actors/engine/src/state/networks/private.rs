@@ -63,7 +63,7 @@ impl ClusterState {
                 instance: instance.uuid,
                 name: instance.name.clone(),
                 node: instance.primary,
-                mac: nic.mac.clone(),
+                mac: nic.mac.to_string(),
                 addresses: nic.addresses().collect(),
             }));
         }

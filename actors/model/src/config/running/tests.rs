@@ -209,10 +209,6 @@ fn the_target_gets_no_nic_network_or_route_that_is_not_configured() {
         assert!(!GuestSettings::new(&running).has_unconfigured_nic(&configured.nics, &grants));
         assert_eq!(running.for_migration(&configured, &grants), Some(running));
     }
-    assert_eq!(
-        changed(|spec| spec.nics[0].mac.push_str(",x")).for_migration(&spec(), &Grants::default()),
-        None
-    );
 }
 
 #[test]
@@ -230,7 +226,7 @@ fn a_nic_does_not_migrate_to_a_link_that_is_meant_for_another_address() {
 fn the_source_cannot_choose_addresses_or_an_mtu() {
     let grants = granted(&spec());
     for forged in [
-        changed(|spec| spec.nics[0].mac = "aa:00:00:00:00:02".into()),
+        changed(|spec| spec.nics[0].mac.0[5] = 2),
         changed(|spec| spec.nics[0].ip = "192.0.2.7".parse().ok()),
         changed(|spec| spec.nics[0].mtu = Some(576)),
     ] {

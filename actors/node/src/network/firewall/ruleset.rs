@@ -107,7 +107,7 @@ impl<'a> Table<'a> {
     }
 
     fn add_antispoof(&mut self, tap: &str, nic: &Nic) {
-        let mac_text = nic.mac_bytes().map(|byte| format!("{byte:02x}")).join(":");
+        let mac_text = nic.mac;
         self.add_element("macs", format!("\"{tap}\" . {mac_text}"));
         if nic.firewall.antispoof != Some(AntiSpoof::Ip) {
             self.add_element("antispoof", format!("\"{tap}\" : goto check_mac"));

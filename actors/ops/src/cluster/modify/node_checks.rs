@@ -2,6 +2,7 @@
 //! users they have.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::MacAddress;
 use gantry_model::config::disks::PORT_FIRST;
 use gantry_model::config::{Cluster, Defaults, GuestSpec, Nic, Node};
 use gantry_model::errors::{Fault, FaultCode};
@@ -88,18 +89,8 @@ fn probe_spec(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     let change = op.hvparams.as_ref().filter(|change| change.kvm.is_some());
     let nic = op.nicparams.clone().map(|nicparams| {
         let uuid = NicUuid(Uuid::nil());
-        let mac = "aa:00:00:00:00:00".to_owned();
-        Defaults::for_cluster(cluster).fill_nic(&Nic {
-            uuid,
-            mac,
-            ip: None,
-            ip6: None,
-            mtu: None,
-            name: None,
-            network: None,
-            nicparams,
-            firewall: Default::default(),
-        })
+        let mac = MacAddress([0xaa, 0, 0, 0, 0, 0]);
+        Defaults::for_cluster(cluster).fill_nic(&Nic { nicparams, ..Nic::new(uuid, mac) })
     });
     // A routed interface needs the address of an instance.
     let nic = nic.filter(|nic| !nic.is_routed());

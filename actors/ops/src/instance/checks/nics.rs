@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
-use gantry_model::config::{Address, Defaults, Network, Nic, NicMode, NicOverrides, parse_mac};
+use gantry_model::config::{Address, Defaults, MacAddress, Network, Nic, NicMode, NicOverrides};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -38,7 +38,7 @@ pub(crate) fn with_nic_context(nic: impl std::fmt::Display, fault: Fault) -> Fau
 
 /// Checks the parts of a request that do not depend on the cluster state.
 pub(crate) fn check_request(nic: &NicRequest) -> Result<(), Fault> {
-    nic.requested_mac().map(parse_mac).transpose().map_err(wrong_input)?;
+    nic.requested_mac().map(str::parse::<MacAddress>).transpose().map_err(wrong_input)?;
     nic.nicparams().mode.map(NicMode::check_selectable).transpose().map_err(wrong_input)?;
     if nic.name.as_ref().is_some_and(|name| !is_device_name(name)) {
         return Err(wrong_input(format!("its name is not {DEVICE_NAME_EXPECTED}")));
@@ -164,7 +164,7 @@ impl NicBuilder<'_> {
             )));
         }
         let mac = match old.filter(|_| request.mac.is_none()) {
-            Some(old) => old.mac.clone(),
+            Some(old) => old.mac,
             None => self.choose_mac(number, request, network, others)?,
         };
         let name = device_name(request.name.as_ref(), old.and_then(|old| old.name.as_ref()));
@@ -172,11 +172,9 @@ impl NicBuilder<'_> {
             return Err(wrong_input("another interface of the instance has this name"));
         }
         let new_id = || NicUuid(guest::derive_uuid(self.facts, &format!("nic {number}"), 0));
-        let uuid = old.map_or_else(new_id, |old| old.uuid);
+        let kept = old.cloned().unwrap_or_else(|| Nic::new(new_id(), mac));
         let network_id = network.map(|network| network.uuid);
-        let firewall = old.map(|old| old.firewall.clone()).unwrap_or_default();
-        let mut nic =
-            Nic { uuid, mac, ip, ip6, mtu: None, name, network: network_id, nicparams, firewall };
+        let mut nic = Nic { mac, ip, ip6, name, network: network_id, nicparams, ..kept };
         log_lines.extend(crate::firewall::apply_request(self, request, &mut nic)?);
         if let Some(network) = network.filter(|network| network.private.is_some())
             && !nic.ip.is_some_and(|ip| ip.is_ipv4())
@@ -309,23 +307,23 @@ impl NicBuilder<'_> {
         request: &NicRequest,
         network: Option<&Network>,
         others: &[Nic],
-    ) -> Result<String, Fault> {
-        let is_free = |mac: &String| {
+    ) -> Result<MacAddress, Fault> {
+        let is_free = |mac: &MacAddress| {
             self.state.macs.get(mac).is_none_or(|owner| Some(*owner) == self.instance)
                 && others.iter().all(|other| other.mac != *mac)
         };
         if let Some(mac) = request.requested_mac() {
-            let mac = parse_mac(mac).map_err(wrong_input)?;
+            let mac: MacAddress = mac.parse().map_err(wrong_input)?;
             let text = format!("MAC address {mac} already in use in cluster");
             return Some(mac).filter(is_free).ok_or(Fault::new(FaultCode::ResourceNotUnique, text));
         }
         let network_prefix = network.and_then(|network| network.mac_prefix);
         let prefix = network_prefix
             .map_or_else(|| self.defaults.cluster.mac_prefix.clone(), |prefix| prefix.to_string());
-        let mut candidates = (0..MAC_ATTEMPTS).map(|attempt| {
+        let mut candidates = (0..MAC_ATTEMPTS).filter_map(|attempt| {
             let bytes =
                 guest::derive_uuid(self.facts, &format!("mac {number}"), attempt).into_bytes();
-            format!("{prefix}:{:02x}:{:02x}:{:02x}", bytes[0], bytes[1], bytes[2])
+            format!("{prefix}:{:02x}:{:02x}:{:02x}", bytes[0], bytes[1], bytes[2]).parse().ok()
         });
         candidates.find(is_free).ok_or_else(|| {
             let text =

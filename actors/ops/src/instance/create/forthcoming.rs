@@ -150,7 +150,7 @@ pub(super) fn complete_commit(
 fn check_same_devices(op: &InstanceCreate, reserved: &Instance) -> Result<(), Fault> {
     let sizes = data_disk_sizes(op.disks.iter());
     let has_other_address = op.nics.iter().zip(&reserved.nics).any(|(request, nic)| {
-        request.requested_mac().is_some_and(|mac| !mac.eq_ignore_ascii_case(&nic.mac))
+        request.requested_mac().is_some_and(|mac| mac.parse() != Ok(nic.mac))
             || matches!(request.ip, Some(IpChoice::Address(ip)) if Some(ip) != nic.ip)
     });
     let field = if !sizes.is_empty() && sizes != data_disk_sizes(reserved.planned_disks()) {

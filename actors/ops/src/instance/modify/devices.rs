@@ -128,7 +128,7 @@ pub(super) fn change_nics(
         let params = defaults.nic_parameters(&nic);
         let network = nic.network.and_then(|id| state.name_of(id.0));
         let values = [
-            ("mac", nic.mac.clone()),
+            ("mac", nic.mac.to_string()),
             ("ip", format_or_none(nic.ip)),
             ("mode", params.mode.to_string()),
             ("link", params.link),

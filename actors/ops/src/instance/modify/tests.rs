@@ -135,7 +135,10 @@ fn changing_or_removing_a_nic_frees_its_addresses() {
     let used =
         fixture.state.addresses.values().flat_map(|used| used.keys()).map(ToString::to_string);
     assert_eq!(used.collect::<Vec<_>>(), ["10.0.0.5"]);
-    assert_eq!(fixture.state.macs.keys().collect::<Vec<_>>(), ["aa:00:00:00:00:05"]);
+    assert_eq!(
+        fixture.state.macs.keys().map(ToString::to_string).collect::<Vec<_>>(),
+        ["aa:00:00:00:00:05"]
+    );
     fixture.run(modify(json!({ "nics": [["remove", {}]] })));
     assert!(fixture.state.addresses.is_empty() && fixture.state.macs.is_empty());
 }

@@ -131,7 +131,12 @@ fn instance_json(request: &AllocationRequest<'_>, instance: &Instance) -> Value 
     let defaults = state.defaults_on(instance.primary).unwrap_or(Defaults::for_cluster(cluster));
     let nics = instance.nics.iter().map(|interface| {
         let ip = interface.ip.map(|ip| ip.to_string());
-        nic_json(Some(&interface.mac), ip, interface.network, &defaults.nic_parameters(interface))
+        nic_json(
+            Some(&interface.mac.to_string()),
+            ip,
+            interface.network,
+            &defaults.nic_parameters(interface),
+        )
     });
     let disks = instance.disks.iter().map(|disk| (disk.size, disk.mode, disk.location.spindles()));
     let disks =

@@ -183,7 +183,7 @@ fn export_nic(nic: &Nic, defaults: Defaults<'_>) -> format::Nic {
     let inherits_otherwise = nic.network.is_some() || nic.is_routed();
     let Nic { uuid, mac, ip, name, network, nicparams, .. } =
         if inherits_otherwise { defaults.fill_nic(nic) } else { nic.clone() };
-    format::Nic { uuid, mac, ip, name, network, nicparams }
+    format::Nic { uuid, mac: mac.to_string(), ip, name, network, nicparams }
 }
 
 fn export_logical_id(location: &DiskLocation, old: Option<&format::Disk>) -> Option<LogicalId> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use gantry_model::config::adoption::{ADOPTED_EPOCH, AdoptionChange, GuestOwner};
 use gantry_model::config::machine::{DeviceLabel, Machine};
 use gantry_model::config::{
-    Disk, DiskLocation, DiskTemplate, Forthcoming, Instance, Nic, NicOverrides, parse_mac,
+    Disk, DiskLocation, DiskTemplate, Forthcoming, Instance, MacAddress, Nic, NicOverrides,
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{DiskUuid, Serial};
@@ -112,15 +112,14 @@ impl Importer<'_> {
         let is_inherited =
             connection.is_some_and(|params| nic.nicparams.apply_to(params) == *params);
         Nic {
-            uuid: nic.uuid,
-            mac: self.report.require(subject, parse_mac(&nic.mac)).unwrap_or(nic.mac.clone()),
             ip: nic.ip,
-            ip6: None,
-            mtu: None,
             name: nic.name.clone(),
             network: nic.network,
             nicparams: if is_inherited { NicOverrides::default() } else { nic.nicparams.clone() },
-            firewall: Default::default(),
+            ..Nic::new(
+                nic.uuid,
+                self.report.require(subject, nic.mac.parse::<MacAddress>()).unwrap_or_default(),
+            )
         }
     }
 

@@ -1,6 +1,7 @@
 //! The NICs that a new instance inherits.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::MacAddress;
 use gantry_model::config::firewall::AntiSpoof;
 use gantry_model::config::{Address, Cluster, Network, OrDefault, OrNone};
 use gantry_model::errors::{Fault, FaultCode};
@@ -124,9 +125,10 @@ pub(super) fn replace_used_addresses(
 ) -> Result<(), Fault> {
     for (index, nic) in new.op.nics.iter_mut().enumerate() {
         let requested = op.nics.get(index).cloned().unwrap_or_default();
-        if let Some(mac) =
-            nic.mac.take_if(|mac| requested.mac.is_none() && state.macs.contains_key(mac))
-        {
+        if let Some(mac) = nic.mac.take_if(|mac| {
+            requested.mac.is_none()
+                && mac.parse().is_ok_and(|mac: MacAddress| state.macs.contains_key(&mac))
+        }) {
             if op.nics.is_empty() {
                 let text = format!(
                     "MAC address {mac} already in use in cluster; to import a copy, add --net \

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::config::{NicMode, OrDefault, parse_mac};
+use gantry_model::config::{NicMode, OrDefault};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::{FakeParams, KvmParams};
@@ -28,9 +28,10 @@ fn nic_with_ip() -> NicRequest {
 fn generated_macs_use_the_cluster_prefix() {
     let mut fixture = Fixture::new();
     fixture.run(create_with(vec![NicRequest::default(); 3]));
-    let macs: BTreeSet<&str> = fixture.instance().nics.iter().map(|nic| nic.mac.as_str()).collect();
+    let macs: BTreeSet<String> =
+        fixture.instance().nics.iter().map(|nic| nic.mac.to_string()).collect();
     assert_eq!(macs.len(), 3);
-    assert!(macs.iter().all(|mac| mac.starts_with("aa:00:00:") && parse_mac(mac).is_ok()));
+    assert!(macs.iter().all(|mac| mac.starts_with("aa:00:00:")));
 }
 
 // covers: C221
@@ -39,7 +40,7 @@ fn duplicate_and_multicast_macs_are_rejected() {
     let mut fixture = Fixture::new();
     let mac = |text: &str| NicRequest { mac: Some(text.into()), ..NicRequest::default() };
     fixture.run(create_with(vec![mac("AA:00:00:00:00:07")]));
-    assert_eq!(fixture.instance().nics[0].mac, "aa:00:00:00:00:07");
+    assert_eq!(fixture.instance().nics[0].mac.to_string(), "aa:00:00:00:00:07");
     let taken = "MAC address aa:00:00:00:00:07 already in use in cluster";
     assert_eq!(
         fixture.check_error(create_second(vec![mac("aa:00:00:00:00:07")])),
