@@ -104,6 +104,23 @@ impl<T> OrDefault<T> {
     }
 }
 
+impl<T: std::str::FromStr> std::str::FromStr for OrDefault<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Self, T::Err> {
+        if text == "default" { Ok(Self::Default) } else { text.parse().map(Self::Own) }
+    }
+}
+
+impl<T: std::fmt::Display> std::fmt::Display for OrDefault<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Default => f.pad("default"),
+            Self::Own(value) => value.fmt(f),
+        }
+    }
+}
+
 /// Changes of the instance policy of a group. Absent values stay as they are.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -4,9 +4,12 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
-use super::firewall::NicFirewall;
+use super::firewall::{NicFirewall, RuleSetList};
 use super::nic_mode::{LinkKind, NicMode};
+use super::{OrDefault, OrNone};
 use crate::ids::{NetworkUuid, NicUuid};
+use crate::names::NetworkName;
+use crate::opcodes::{IpChoice, NicRequest};
 use crate::params::is_interface;
 use crate::text::as_text;
 
@@ -236,6 +239,28 @@ impl Nic {
         }
     }
 
+    /// The request that creates such a NIC. It names the network, because another cluster does not
+    /// know its UUID. Backups, clones and `instance info` all read a NIC through this.
+    #[must_use]
+    pub fn to_request(&self, network: Option<NetworkName>) -> NicRequest {
+        let Self { uuid: _, mac, ip, ip6, mtu: _, name, network: _, nicparams, firewall } =
+            self.clone();
+        let NicOverrides { mode, link, vlan } = nicparams;
+        let NicFirewall { antispoof, rule_sets, rules: _ } = firewall;
+        NicRequest {
+            mac: Some(mac.to_string()),
+            ip: ip.map(IpChoice::Address),
+            ip6: ip6.map(IpChoice::Address),
+            name,
+            network: network.map(|name| OrNone(Some(name))),
+            mode: mode.map(OrDefault::Own),
+            link,
+            vlan,
+            antispoof,
+            firewall: (!rule_sets.is_empty()).then_some(RuleSetList(rule_sets)),
+        }
+    }
+
     /// Whether the node reaches the guest by routes to its addresses. The mode must be filled in.
     #[must_use]
     pub fn is_routed(&self) -> bool {
@@ -296,8 +321,14 @@ mod tests {
     fn only_well_formed_unicast_macs_are_accepted() {
         let mac: MacAddress = "AA:00:00:12:34:5F".parse().expect("valid");
         assert_eq!(mac.to_string(), "aa:00:00:12:34:5f");
-        for bad in ["", "aa:00:00:12:34", "ab:00:00:12:34:56", "aa-00-00-12-34-56", "aa:0:0:1:2:3"]
-        {
+        for bad in [
+            "",
+            "aa:00:00:12:34",
+            "ab:00:00:12:34:56",
+            "aa-00-00-12-34-56",
+            "aa:0:0:1:2:3",
+            "aa:00:00:12:34:56,x=y",
+        ] {
             assert!(bad.parse::<MacAddress>().is_err(), "{bad}");
         }
     }

@@ -10,44 +10,64 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::PARAMETER_DEFAULT;
+use super::device_options::{DeviceOption, DeviceOptionError, device_options};
 use crate::config::firewall::{AntiSpoof, RuleSetList};
 use crate::config::metadata::NIC_PREFIX;
 use crate::config::{
     AddressError, DiskMode, DiskTemplate, NicMode, NicOverrides, OrDefault, OrNone,
 };
 use crate::ids::DiskUuid;
-use crate::names::NetworkName;
+use crate::names::{DEVICE_NAME_EXPECTED, NetworkName};
 use crate::text::as_text;
 use crate::units::MiB;
 
-/// A new disk.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct DiskRequest {
-    /// Its size; more than 0, unless it is adopted.
-    #[serde(default)]
-    pub size: MiB,
-    /// Whether the guest may write.
-    #[serde(default, skip_serializing_if = "DiskMode::is_rw")]
-    pub mode: DiskMode,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// The volume group, if not the cluster's.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub vg: Option<String>,
-    /// The volume group for DRBD's metadata, if it differs from the disk parameter.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metavg: Option<String>,
-    /// The number of dedicated physical volumes. Required with exclusive storage, else refused.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub spindles: Option<u32>,
-    /// An existing volume that becomes the disk, with its content and size.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub adopt: Option<String>,
-    /// For template `ext`: `provider`, and the parameters for its scripts.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub ext_params: BTreeMap<String, String>,
+device_options! {
+    options {
+        /// A name for the disk; `none` removes it.
+        name: String = DEVICE_NAME_EXPECTED;
+        /// The volume group of a new disk, if not the cluster's.
+        vg: String = "the name of a volume group";
+        /// The volume group for DRBD's metadata, if it differs from the disk parameter.
+        metavg: String = "the name of a volume group";
+        /// The number of dedicated physical volumes of a new disk. It is required with exclusive
+        /// storage, and otherwise refused.
+        spindles: u32 = "a number from 1 on";
+    }
+
+    /// A new disk.
+    pub struct DiskRequest {
+        /// Its size; more than 0, unless it is adopted.
+        #[serde(default)]
+        pub size: MiB,
+        /// Whether the guest may write.
+        #[serde(default, skip_serializing_if = "DiskMode::is_rw")]
+        pub mode: DiskMode,
+        /// An existing volume that becomes the disk, with its content and size.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub adopt: Option<String>,
+        /// For template `ext`: `provider`, and the parameters for its scripts.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub ext_params: BTreeMap<String, String>,
+    }
+
+    /// The values of a disk that is added to an instance, or the changes to an existing disk. When
+    /// attaching, `name` is the name of the detached disk.
+    pub struct DiskValues {
+        /// Only for a new disk.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub size: Option<MiB>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub mode: Option<DiskMode>,
+        /// The template of the first disk of a diskless instance.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub dev_type: Option<DiskTemplate>,
+        /// The detached disk to attach.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub uuid: Option<DiskUuid>,
+        /// For `ext`: parameters of the provider. `default` removes one from an existing disk.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub ext_params: BTreeMap<String, String>,
+    }
 }
 
 impl DiskRequest {
@@ -56,39 +76,6 @@ impl DiskRequest {
     pub fn is_firmware(&self) -> bool {
         crate::config::FirmwareDisk::from_name(self.name.as_deref()).is_some()
     }
-}
-
-/// The values of a disk that is added to an instance, or the changes to an existing disk.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct DiskValues {
-    /// Only for a new disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub size: Option<MiB>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<DiskMode>,
-    /// `none` removes the name. When attaching, this is the name of the detached disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// Only for a new disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub vg: Option<String>,
-    /// Only for a new disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metavg: Option<String>,
-    /// Only for a new disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub spindles: Option<u32>,
-    /// The template of the first disk of a diskless instance.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dev_type: Option<DiskTemplate>,
-    /// The detached disk to attach.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub uuid: Option<DiskUuid>,
-    /// For template `ext`: parameters of the provider. `default` removes one from an existing disk.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub ext_params: BTreeMap<String, String>,
 }
 
 /// The IP address of an interface.
@@ -130,43 +117,49 @@ impl fmt::Display for IpChoice {
 
 as_text!(IpChoice);
 
-/// The values of a new NIC, or the changes to an existing NIC.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NicRequest {
-    /// `auto` and `generate` ask for a generated address.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mac: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ip: Option<IpChoice>,
-    /// An IPv6 address, `pool` or `none`. If it is unset, `ip=pool` takes an address of each
-    /// family that the network has. Not in Ganeti.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ip6: Option<IpChoice>,
-    /// `none` removes the name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// Cannot be combined with `mode`, `link` or `vlan`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub network: Option<OrNone<NetworkName>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<OrDefault<NicMode>>,
-    /// `default` restores the cluster's value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub link: Option<String>,
-    /// `default` restores the cluster's value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub vlan: Option<String>,
-    /// The default is `ip` for an address from a pool, and else `off`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub antispoof: Option<AntiSpoof>,
-    /// Replaces the NIC's rule sets.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub firewall: Option<RuleSetList>,
+device_options! {
+    options {
+        /// The MAC address; `auto` and `generate` ask for a generated one.
+        mac: String = "auto, generate, or an address such as aa:00:00:12:34:56";
+        /// The IP address; `pool` takes the lowest free address of the network, and `auto` the one
+        /// that the instance's name resolves to.
+        ip: IpChoice = "an IP address, pool, auto or none";
+        /// An additional IPv6 address. Without it, `ip=pool` takes an address of each family that
+        /// the network has.
+        ip6: IpChoice = "an IPv6 address, pool or none";
+        /// The network. It cannot be combined with `mode`, `link` or `vlan`.
+        network: OrNone<NetworkName> = "a name, or none";
+        /// How an interface without a network is connected.
+        mode: OrDefault<NicMode> = "one of bridged, routed, openvswitch, user, default";
+        /// The bridge or the routing table; `default` restores the cluster's value.
+        link: String = "a name, or default";
+        /// The VLANs: `N` is untagged, and `:A:B` are tagged.
+        vlan: String = "N, .N, :A:B, .N:A or default";
+        /// A name for the interface; `none` removes it.
+        name: String = DEVICE_NAME_EXPECTED;
+        /// Limits the guest to the interface's addresses, at once. The default is `ip` for an
+        /// address from a pool where that is supported, and else `off`.
+        antispoof: AntiSpoof = "off, mac or ip";
+        /// Replaces the interface's rule sets, at once.
+        firewall: RuleSetList = "names of rule sets joined by +, or none";
+    }
+
+    /// The values of a new NIC, or the changes to an existing NIC.
+    pub struct NicRequest {}
 }
 
 impl NicRequest {
+    /// The options that Ganeti has too. Its output formats have fixed places for them.
+    pub const GANETI_KEYS: [&str; 7] = ["mac", "ip", "network", "mode", "link", "vlan", "name"];
+
+    /// The options that are set, and that Ganeti lacks.
+    #[must_use]
+    pub fn extra_options(&self) -> Vec<(&'static str, String)> {
+        let mut options = self.options();
+        options.retain(|(key, _)| !Self::GANETI_KEYS.contains(key));
+        options
+    }
+
     /// Whether it asks for an instance communication NIC.
     #[must_use]
     pub fn is_for_communication(&self) -> bool {

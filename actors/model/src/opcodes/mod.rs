@@ -9,6 +9,7 @@ mod builders;
 mod clone;
 mod cluster;
 mod declare;
+mod device_options;
 mod devices;
 mod disk_options;
 mod disks;
@@ -39,6 +40,7 @@ pub use cluster::{
     ClusterRename, ClusterRenewCrypto, ClusterSetParams, OsDiagnose,
 };
 use declare::{Parameters, UnsupportedField};
+pub use device_options::{DeviceOption, DeviceOptionError};
 pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
 };

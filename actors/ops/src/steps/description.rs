@@ -1,16 +1,15 @@
 //! Describes an instance for a backup, an export or a clone.
 //!
-//! NICs and disks are taken apart field by field, so the compiler asks about a new field here.
+//! Disks are taken apart field by field, so the compiler asks about a new field here.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::description::{
     DESCRIPTION_VERSION, DiskDescription, InstanceDescription, NicDescription,
 };
-use gantry_model::config::firewall::{NicFirewall, RuleSetList};
 use gantry_model::config::machine::{Devices, Identity, Machine};
-use gantry_model::config::{Disk, Instance, Nic, NicOverrides, OrDefault, OrNone};
+use gantry_model::config::{Disk, Instance, Nic};
 use gantry_model::errors::Fault;
-use gantry_model::opcodes::{DiskRequest, IpChoice, NicRequest};
+use gantry_model::opcodes::DiskRequest;
 use gantry_model::params::{CLUSTER_ONLY_PARAMS, ParameterSet as _, RawHvParams};
 
 use crate::steps::guest;
@@ -90,37 +89,13 @@ fn describe_disk(disk: &Disk, devices: &Devices) -> DiskDescription {
     } = disk.clone();
     let ext_params = location.provider_options();
     // The pool belongs to the node.
-    let request = DiskRequest {
-        size,
-        mode,
-        name,
-        ext_params,
-        vg: None,
-        metavg: None,
-        spindles: None,
-        adopt: None,
-    };
+    let request = DiskRequest { size, mode, name, ext_params, ..DiskRequest::default() };
     let device = devices.disks.get(&disk.stable_id()).cloned();
     DiskDescription { request, dump: uuid.to_string(), stable_id: Some(disk.stable_id()), device }
 }
 
 fn describe_nic(state: &ClusterState, nic: &Nic, devices: &Devices) -> NicDescription {
-    let Nic { uuid, mac, ip, ip6, mtu: _, name, network, nicparams, firewall } = nic.clone();
-    let NicOverrides { mode, link, vlan } = nicparams;
-    let NicFirewall { antispoof, rule_sets, rules: _ } = firewall;
-    // The network is given by name, because another cluster does not know its UUID.
-    let network = network.and_then(|network| state.networks.get(&network));
-    let request = NicRequest {
-        mac: Some(mac.to_string()),
-        ip: ip.map(IpChoice::Address),
-        ip6: ip6.map(IpChoice::Address),
-        name,
-        network: network.map(|network| OrNone(Some(network.name.clone()))),
-        mode: mode.map(OrDefault::Own),
-        link,
-        vlan,
-        antispoof,
-        firewall: (!rule_sets.is_empty()).then_some(RuleSetList(rule_sets)),
-    };
-    NicDescription { request, device: devices.nics.get(&uuid).copied() }
+    let network = nic.network.and_then(|network| state.networks.get(&network));
+    let request = nic.to_request(network.map(|network| network.name.clone()));
+    NicDescription { request, device: devices.nics.get(&nic.uuid).copied() }
 }

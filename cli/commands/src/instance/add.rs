@@ -8,6 +8,7 @@ use gantry_framework::output::time::format_log_time;
 use gantry_framework::parse::arguments::{
     KeyValuesArgument, hypervisor_help, parse_key_values_argument,
 };
+use gantry_framework::parse::device_options::keys_help;
 use gantry_framework::parse::disk::{DiskOption, collect_disks, parse_disk};
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
@@ -16,9 +17,12 @@ use gantry_framework::parse::node_pair::{NodePair, parse_node_pair};
 use gantry_framework::parse::params::{parse_backend_overrides, parse_hypervisor_overrides};
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
+use gantry_model::config::disks::DiskKind;
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::os::base_os_name;
 use gantry_model::names::{GroupName, InstanceName};
+use gantry_model::opcodes::DiskRequest;
+use gantry_model::opcodes::NicRequest;
 use gantry_model::opcodes::{CreateMode, ImageAdd, InstanceCreate};
 use gantry_model::params::{BackendOverrides, GuestProfile, HvOverrides, ParamValue, RawHvParams};
 use gantry_model::query::Resource;
@@ -81,27 +85,36 @@ pub(crate) struct Args {
     new: NewInstanceArgs,
 }
 
+const NET_HELP: &str = "Add network interface N\n\nWithout --net, a new instance gets one \
+    interface with the cluster's defaults, and an imported one those of its export.";
+
+const DISK_HELP: &str = "Create disk N with size=SIZE and, optionally, mode=ro|rw\n\nWith template \
+    plain, adopt=VOLUME instead of size= turns an existing LVM volume into a disk and keeps its \
+    data. The volume is renamed and must not be in use.\n\nTemplates rbd and ext take \
+    access=userspace, and ext takes provider=NAME with its parameters.";
+
+fn template_help() -> String {
+    let real = DiskTemplate::ALL.into_iter().filter(|template| {
+        *template == DiskTemplate::Diskless || template.rules().kind != DiskKind::Fake
+    });
+    let names: Vec<&str> = real.map(DiskTemplate::as_str).collect();
+    format!("Disk template: {}; the default is the first enabled one", names.join(", "))
+}
+
 /// Options that `add` and `import` share.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct NewInstanceArgs {
     /// Name of the instance
     instance_name: InstanceName,
-    /// Disk template: drbd, plain, thin, file, sharedfile, rbd, gluster, ext, blockdev or diskless
-    ///
-    /// The default is the first enabled template.
-    #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
+    #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template,
+        help = template_help())]
     disk_template: Option<DiskTemplate>,
     /// Create one disk of this size, for example 512, 1.5G or 2T
     #[arg(short = 's', long, value_name = "SIZE", value_parser = parse_size_argument)]
     os_size: Option<MiB>,
     /// Create disk N with size=SIZE and, optionally, mode=ro|rw, name=TEXT and vg=GROUP
-    ///
-    /// With template `plain`, adopt=VOLUME instead of size= turns an existing LVM volume into a
-    /// disk and keeps its data. The volume is renamed and must not be in use.
-    ///
-    /// Other keys: metavg=GROUP for DRBD's metadata, spindles=N with exclusive storage,
-    /// access=userspace for `rbd` and `ext`, and provider=NAME with its parameters for `ext`.
-    #[arg(long = "disk", value_name = "N:KEY=VALUE,...", value_parser = parse_disk)]
+    #[arg(long = "disk", value_name = "N:KEY=VALUE,...", value_parser = parse_disk,
+        long_help = keys_help(DISK_HELP, DiskRequest::OPTIONS))]
     disks: Vec<DiskOption>,
     /// Node that runs the instance; by default, the cluster chooses it
     ///
@@ -142,20 +155,8 @@ pub(crate) struct NewInstanceArgs {
     #[arg(long)]
     no_start: bool,
     /// Add network interface N
-    ///
-    /// Without --net, a new instance gets one interface with the cluster's defaults, and an
-    /// imported one those of its export.
-    ///
-    /// Keys: mac=ADDRESS|auto, ip=ADDRESS|pool|none, name=TEXT, and either network=NAME or
-    /// mode=bridged|routed|openvswitch, link=NAME and vlan=ID. With ip=pool, the interface gets the
-    /// lowest free address of its network. With ip=auto and --name-check, it gets the address that
-    /// the instance's name resolves to. ip6=ADDRESS|pool|none sets an additional IPv6 address;
-    /// without it, ip=pool takes an address of each family that the network has.
-    ///
-    /// antispoof=off|mac|ip limits the guest to the interface's addresses; the default is ip with
-    /// a pool where that is supported, and else off.
-    /// firewall=SET+SET names the interface's rule sets.
-    #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic)]
+    #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic,
+        long_help = keys_help(NET_HELP, NicRequest::OPTIONS))]
     net: Vec<NicOption>,
     /// Create the instance without network interfaces
     #[arg(long)]

@@ -9,6 +9,7 @@ use gantry_framework::jobs::run_modify;
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_framework::parse::arguments::{KeyValuesArgument, parse_key_values_argument};
 use gantry_framework::parse::device_change::{parse_disk_change, parse_nic_change};
+use gantry_framework::parse::device_options::keys_help;
 use gantry_framework::parse::params::{parse_backend_changes, parse_hypervisor_changes};
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
@@ -22,6 +23,15 @@ use super::many::submit_for_each;
 use super::selection::{InstanceSelectionArgs, Target};
 use crate::os::hidden_parameters::parse_private_changes;
 use crate::os::parameters::parse_os_changes;
+
+const NET_HELP: &str =
+    "Change an interface: add[:KEY=VALUE], N:add, N:modify,KEY=VALUE, N:remove or remove";
+
+const DISK_HELP: &str = "Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify,KEY=VALUE, \
+    N:remove or remove\n\nRemoving a disk deletes its data, so unmount it in the guest first. The \
+    first disk of a diskless instance takes dev_type=TEMPLATE. mode=ro|rw says whether the guest \
+    may write.\n\nN:detach takes a disk from the instance and keeps its data. attach:name=NAME or \
+    attach:uuid=UUID gives it to an instance on the same node.";
 
 /// Change the parameters, disks or network interfaces of instances
 ///
@@ -57,22 +67,12 @@ pub(crate) struct Args {
     #[command(flatten)]
     cdroms: super::cdrom::CdromArgs,
     /// Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify,KEY=VALUE, N:remove or remove
-    ///
-    /// Keys: mode=ro|rw, name=TEXT|none, and for a new disk size=SIZE and vg=GROUP. Removing a disk
-    /// deletes its data, so unmount it in the guest first. The first disk of a diskless instance
-    /// takes dev_type=TEMPLATE.
-    ///
-    /// N:detach takes a disk from the instance and keeps its data. attach:name=NAME or
-    /// attach:uuid=UUID gives it to an instance on the same node.
-    #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_disk_change)]
+    #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_disk_change,
+        long_help = keys_help(DISK_HELP, DiskValues::OPTIONS))]
     disk: Vec<DeviceChange<DiskValues>>,
     /// Change an interface: add[:KEY=VALUE], N:add, N:modify,KEY=VALUE, N:remove or remove
-    ///
-    /// Keys: mac=ADDRESS|generate, ip=ADDRESS|pool|none, ip6=ADDRESS|pool|none, network=NAME|none,
-    /// name=TEXT|none, and without a network mode=, link= and vlan=.
-    ///
-    /// antispoof=off|mac|ip and firewall=SET+SET|none take effect immediately.
-    #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_nic_change)]
+    #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_nic_change,
+        long_help = keys_help(NET_HELP, NicRequest::OPTIONS))]
     net: Vec<DeviceChange<NicRequest>>,
     /// Record another operating system; nothing is installed
     #[arg(short, long, value_name = "NAME")]

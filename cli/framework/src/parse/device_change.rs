@@ -2,9 +2,12 @@
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::ids::DiskUuid;
-use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, DiskValues, NicRequest};
+use gantry_model::opcodes::{
+    DeviceAction, DeviceChange, DeviceOptionError, DeviceRef, DiskValues, NicRequest,
+};
 
 use super::ParseError;
+use super::device_options::option_error;
 use super::disk::{parse_disk_mode, parse_disk_name, parse_disk_size};
 use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use super::nic::parse_nic_values;
@@ -63,8 +66,7 @@ fn parse_disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
             "size" => values.size = Some(parse_disk_size(&value)?),
             "mode" => values.mode = Some(parse_disk_mode(&value)?),
             "name" => values.name = Some(parse_disk_name(&value)?.unwrap_or(value)),
-            "vg" => values.vg = Some(value),
-            "metavg" => values.metavg = Some(value),
+
             "spindles" => values.spindles = Some(super::disk::parse_spindles(&value)?),
             "dev_type" => {
                 let unknown = || ParseError::new("dev_type", &value, "a disk template");
@@ -74,10 +76,13 @@ fn parse_disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
                 let uuid = value.parse().map_err(|_| ParseError::new("disk", &value, "a UUID"))?;
                 values.uuid = Some(DiskUuid(uuid));
             }
-            _ => {
+            _ => match values.set_option(&key, &value) {
                 // Only the master knows whether the disk has a provider.
-                values.ext_params.insert(key, value);
-            }
+                Err(DeviceOptionError::UnknownKey) => drop(values.ext_params.insert(key, value)),
+                result => {
+                    result.map_err(|error| option_error(error, "disk", (&key, &value), &[]))?;
+                }
+            },
         }
     }
     Ok(values)

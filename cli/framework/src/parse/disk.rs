@@ -7,15 +7,20 @@ use std::collections::BTreeMap;
 use gantry_model::config::disks::{ACCESS, PROVIDER};
 use gantry_model::config::{DISKS_MAX, DiskMode, DiskTemplate};
 use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
-use gantry_model::opcodes::{DiskRequest, RecreatedDisk, RecreatedValues};
+use gantry_model::opcodes::{DeviceOptionError, DiskRequest, RecreatedDisk, RecreatedValues};
 use gantry_model::units::MiB;
 
 use super::ParseError;
+use super::device_options::option_error;
 use super::keyval::{KeyValue, parse_key_values, parse_named_key_values};
 use super::size::parse_size;
 
 /// The keys that `--disk` accepts.
-pub const KEYS: &str = "size, mode, name, vg, metavg, spindles, adopt, access, provider";
+#[must_use]
+pub fn keys() -> Vec<&'static str> {
+    let declared = DiskRequest::OPTIONS.iter().map(|option| option.key);
+    ["size", "mode"].into_iter().chain(declared).chain(["adopt", ACCESS, PROVIDER]).collect()
+}
 
 /// One `--disk` option.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,15 +74,23 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
             "size" => size = Some(parse_disk_size(&value)?),
             "mode" => request.mode = parse_disk_mode(&value)?,
             "name" => request.name = parse_disk_name(&value)?,
-            "vg" => request.vg = Some(value),
-            "metavg" => request.metavg = Some(value),
+
             "spindles" => request.spindles = Some(parse_spindles(&value)?),
             "adopt" => request.adopt = Some(value),
-            _ if has_provider || key == ACCESS => drop(request.ext_params.insert(key, value)),
-            _ => {
-                let subject = format!("disk {index}");
-                return Err(ParseError::unknown_key(subject, &key, KEYS));
-            }
+            _ => match request.set_option(&key, &value) {
+                Err(DeviceOptionError::UnknownKey) if has_provider || key == ACCESS => {
+                    request.ext_params.insert(key, value);
+                }
+                Err(error) => {
+                    return Err(option_error(
+                        error,
+                        &format!("disk {index}"),
+                        (&key, &value),
+                        &keys(),
+                    ));
+                }
+                Ok(()) => {}
+            },
         }
     }
     let invalid = |expected| Err(ParseError::new(format!("disk {index}"), text, expected));

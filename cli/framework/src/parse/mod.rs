@@ -6,6 +6,7 @@
 pub mod address;
 pub mod arguments;
 pub mod device_change;
+pub mod device_options;
 pub mod disk;
 pub mod duration;
 pub mod filter;
@@ -40,25 +41,25 @@ pub struct ParseError {
     /// The invalid input, truncated to 80 characters.
     pub given: String,
     /// Describes the valid values.
-    pub expected: &'static str,
+    pub expected: String,
     pub class: ParseErrorClass,
     /// Whether a duration was expected. Ganeti has separate messages for durations.
     pub is_time: bool,
 }
 
 impl ParseError {
-    pub fn new(subject: impl Into<String>, given: &str, expected: &'static str) -> Self {
+    pub fn new(subject: impl Into<String>, given: &str, expected: &str) -> Self {
         Self {
             subject: subject.into(),
             given: given.chars().take(80).collect(),
-            expected,
+            expected: expected.to_owned(),
             class: ParseErrorClass::Usage,
             is_time: false,
         }
     }
 
     /// An error for an invalid duration.
-    pub fn time(given: &str, expected: &'static str) -> Self {
+    pub fn time(given: &str, expected: &str) -> Self {
         Self { is_time: true, ..Self::new("time", given, expected) }
     }
 
@@ -68,7 +69,7 @@ impl ParseError {
     }
 
     /// An error for an unknown key. `expected` lists the valid keys.
-    pub fn unknown_key(subject: String, key: &str, expected: &'static str) -> Self {
+    pub fn unknown_key(subject: String, key: &str, expected: &str) -> Self {
         Self { class: ParseErrorClass::UnknownKey, ..Self::new(subject, key, expected) }
     }
 

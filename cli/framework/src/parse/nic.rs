@@ -2,13 +2,17 @@
 
 use gantry_model::config::{MacAddress, NICS_MAX, NicMode, NicOverrides, OrDefault, VLAN_MAX};
 use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
-use gantry_model::opcodes::{IpChoice, NicRequest, PARAMETER_DEFAULT};
+use gantry_model::opcodes::{NicRequest, PARAMETER_DEFAULT};
 
 use super::ParseError;
+use super::device_options::option_error;
 use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
 
 /// The keys that `--net` accepts.
-pub const KEYS: &str = "mac, ip, ip6, network, mode, link, vlan, name, antispoof, firewall";
+#[must_use]
+pub fn keys() -> Vec<&'static str> {
+    NicRequest::OPTIONS.iter().map(|option| option.key).collect()
+}
 
 const MODES: &str = "one of bridged, routed, openvswitch, user, default";
 
@@ -63,32 +67,15 @@ pub(super) fn parse_nic_values(subject: &str, pairs: KeyValues) -> Result<NicReq
             |explicit: &Option<String>| Some(explicit.clone().unwrap_or(PARAMETER_DEFAULT.into()));
         match key.as_str() {
             "mac" => request.mac = Some(parse_mac_option(&value)?.unwrap_or(value)),
-            "ip" => request.ip = Some(parse_ip(&value)?),
-            "ip6" => {
-                let invalid =
-                    |_| ParseError::new("interface ip6", &value, "an IPv6 address, pool or none");
-                request.ip6 = Some(value.parse().map_err(invalid)?);
-            }
             "name" => request.name = Some(parse_name(&value)?.unwrap_or(value)),
             "mode" => {
                 request.mode = Some(overrides.mode.map_or(OrDefault::Default, OrDefault::Own));
             }
             "link" => request.link = or_default(&overrides.link),
             "vlan" => request.vlan = or_default(&overrides.vlan),
-            "antispoof" => {
-                let invalid = |_| ParseError::new("interface antispoof", &value, "off, mac or ip");
-                request.antispoof = Some(value.parse().map_err(invalid)?);
-            }
-            "firewall" => {
-                let expected = "names of rule sets joined by +, or none";
-                let invalid = |_| ParseError::new("interface firewall", &value, expected);
-                request.firewall = Some(value.parse().map_err(invalid)?);
-            }
-            "network" => {
-                let invalid = |_| ParseError::new("interface network", &value, "a name, or none");
-                request.network = Some(value.parse().map_err(invalid)?);
-            }
-            _ => return Err(ParseError::unknown_key(subject.to_owned(), &key, KEYS)),
+            _ => request
+                .set_option(&key, &value)
+                .map_err(|error| option_error(error, subject, (&key, &value), &keys()))?,
         }
     }
     Ok(request)
@@ -142,11 +129,6 @@ fn parse_mac_option(text: &str) -> Result<Option<String>, ParseError> {
             ParseError::new("interface mac", text, expected)
         }),
     }
-}
-
-fn parse_ip(text: &str) -> Result<IpChoice, ParseError> {
-    let invalid = |_| ParseError::new("interface ip", text, "an IP address, pool, auto or none");
-    text.parse().map_err(invalid)
 }
 
 fn parse_name(text: &str) -> Result<Option<String>, ParseError> {

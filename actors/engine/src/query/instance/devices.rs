@@ -1,6 +1,7 @@
 //! Query fields for an instance's disks and NICs, both as lists and by index.
 
 use gantry_model::config::{Disk, Instance, Nic, NicParams};
+use gantry_model::names::NetworkName;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
 
@@ -29,8 +30,8 @@ fn nicparams(state: &ClusterState, instance: &Instance, nic: &Nic) -> NicParams 
     }
 }
 
-fn network_name(state: &ClusterState, nic: &Nic) -> Option<String> {
-    state.networks.get(&nic.network?).map(|network| network.name.to_string())
+fn network_name(state: &ClusterState, nic: &Nic) -> Option<NetworkName> {
+    state.networks.get(&nic.network?).map(|network| network.name.clone())
 }
 
 /// Lists one effective parameter for each NIC.
@@ -196,6 +197,19 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         |_, _, instance| list_nics(instance, |nic| json!(nic.firewall.rule_sets))
     ),
     column!(
+        "nic.options",
+        "NIC_options",
+        Other,
+        "List containing each network interface's options, as in --net",
+        |state, _, instance| {
+            list(
+                instance.nics.iter().map(|nic| {
+                    Value::from_iter(nic.to_request(network_name(state, nic)).options())
+                }),
+            )
+        }
+    ),
+    column!(
         "nic.bridges",
         "NIC_bridges",
         Other,
@@ -214,7 +228,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "NIC_networks_names",
         Other,
         "List containing the name of each interface's network",
-        |state, _, instance| list(instance.nics.iter().map(|nic| network_name(state, nic)))
+        |state, _, instance| list(instance.nics.iter().map(|nic| json!(network_name(state, nic))))
     ),
     column!(
         "custom_nicparams",
@@ -301,7 +315,8 @@ macro_rules! by_index {
                     concat!("Network name of ", $nth, " network interface"),
                     |state, _, instance| {
                         let nic = instance.nics.get($n);
-                        optional_text(nic.and_then(|nic| network_name(state, nic)))
+                        let name = nic.and_then(|nic| network_name(state, nic));
+                        optional_text(name.map(|name| name.to_string()))
                     }),
             )*
         ]

@@ -208,11 +208,12 @@ fn check_hardware(known: &GanetiParameters, hardware: &Hardware) -> Verdict {
 }
 
 fn check_nic(nic: &Nic) -> Verdict {
-    forbid_if(nic.ip6.is_some(), "ip6")?;
+    let mut request = nic.to_request(None);
+    request.antispoof.take_if(|antispoof| *antispoof == AntiSpoof::Off);
+    request.extra_options().into_iter().try_for_each(|(key, _)| forbid(key))?;
     forbid_if(nic.nicparams.mode == Some(NicMode::User), "mode=user")?;
     let has_ipv6 = nic.addresses().any(|ip| ip.is_ipv6());
-    forbid_if(nic.network.is_some() && has_ipv6, "an IPv6 address from a network")?;
-    forbid_if(!matches!(nic.firewall.antispoof, None | Some(AntiSpoof::Off)), "antispoof")
+    forbid_if(nic.network.is_some() && has_ipv6, "an IPv6 address from a network")
 }
 
 fn check_template(template: DiskTemplate) -> Verdict {

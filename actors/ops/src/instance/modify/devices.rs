@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::firewall::RuleSetList;
-use gantry_model::config::{AdminState, DISKS_MAX, Instance, NICS_MAX, Nic};
+use gantry_model::config::{AdminState, DISKS_MAX, Instance, NICS_MAX};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, InstanceSetParams, NicRequest};
 use gantry_model::rpc::facts::Facts;
@@ -138,11 +137,13 @@ pub(super) fn change_nics(
             let values = values.map(|(key, value)| format!("{key}={value}"));
             plan.report_change(format!("nic.{index}"), format!("add:{}", values.join(",")));
         } else {
-            let shown = values.into_iter().chain(name_and_vlan(&nic, params.vlan)).chain([
-                ("antispoof", format_or_none(nic.firewall.antispoof)),
-                ("firewall", RuleSetList(nic.firewall.rule_sets.clone()).to_string()),
-            ]);
-            for (key, value) in shown.filter(|(key, _)| is_given(&change.values, key)) {
+            let mut shown = Vec::from(values);
+            shown.extend([("name", format_or_none(nic.name.as_ref())), ("vlan", params.vlan)]);
+            shown.retain(|(key, _)| is_given(&change.values, key));
+            // A change of `ip6` is reported below, even if it was not asked for.
+            shown
+                .extend(change.values.extra_options().into_iter().filter(|(key, _)| *key != "ip6"));
+            for (key, value) in shown {
                 plan.report_change(format!("nic.{key}/{index}"), value);
             }
         }
@@ -203,10 +204,6 @@ pub(super) fn format_or_none(value: Option<impl ToString>) -> String {
     value.map_or("None".to_owned(), |value| value.to_string())
 }
 
-fn name_and_vlan(nic: &Nic, vlan: String) -> [(&'static str, String); 2] {
-    [("name", format_or_none(nic.name.as_ref())), ("vlan", vlan)]
-}
-
 fn is_given(values: &NicRequest, key: &str) -> bool {
-    serde_json::json!(values).get(key).is_some()
+    values.options().iter().any(|(given, _)| *given == key)
 }

@@ -41,8 +41,8 @@ pub(super) fn list_candidates(verb: &str, arg: &Arg, typed: &str) -> Vec<String>
             words.map(|word| format!("{prefix}{name}={word}")).collect()
         }
         "disk" | "net" if prefix.is_empty() => complete(vec!["0"], ":"),
-        "disk" => complete(disk::KEYS.split(", ").collect(), "="),
-        "net" => complete(nic::KEYS.split(", ").collect(), "="),
+        "disk" => complete(disk::keys(), "="),
+        "net" => complete(nic::keys(), "="),
         _ => Vec::new(),
     }
 }

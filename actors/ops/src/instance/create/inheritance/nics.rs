@@ -63,44 +63,33 @@ fn adapt_to_cluster(mut nic: NicRequest, op: &InstanceCreate, cluster: &Cluster)
 }
 
 /// Applies the keys of a `--net` option to a NIC of the original.
-fn merge_nic(mut inherited: NicRequest, requested: NicRequest, is_same_name: bool) -> NicRequest {
-    let antispoof = inherited.antispoof;
-    let firewall = inherited.firewall.take();
+fn merge_nic(
+    mut inherited: NicRequest,
+    mut requested: NicRequest,
+    is_same_name: bool,
+) -> NicRequest {
     let is_other_network = requested.network != inherited.network;
     let leaves_network = inherited.network.is_some() && is_other_network;
     if requested.requested_network().is_some() && is_other_network {
-        inherited = NicRequest {
-            mac: inherited.mac,
-            name: inherited.name,
-            ip: inherited
-                .ip
-                .or(inherited.ip6)
-                .filter(|ip| *ip != IpChoice::None)
-                .map(|_| IpChoice::Pool),
-            ..NicRequest::default()
-        };
+        let old_address = inherited.ip.or(inherited.ip6).filter(|ip| *ip != IpChoice::None);
+        inherited = NicRequest { ip: old_address.map(|_| IpChoice::Pool), ..disconnect(inherited) };
     } else if leaves_network && (requested.link.is_some() || requested.network.is_some()) {
-        inherited =
-            NicRequest { mac: inherited.mac, name: inherited.name, ..NicRequest::default() };
+        inherited = disconnect(inherited);
     }
-    let ip = requested.ip.or(inherited.ip);
-    let ip6 = requested.ip6.or(inherited.ip6.filter(|_| requested.ip != Some(IpChoice::None)));
-    let has_address = [ip, ip6].into_iter().flatten().any(|choice| choice != IpChoice::None);
-    let lacks_address = antispoof == Some(AntiSpoof::Ip) && !has_address;
-    let antispoof = if lacks_address { Some(AntiSpoof::Mac) } else { antispoof };
-    NicRequest {
-        // As in Ganeti, `auto` keeps the inherited MAC address if the instance keeps its name.
-        mac: requested.mac.filter(|mac| mac != "auto" || !is_same_name).or(inherited.mac),
-        ip,
-        ip6,
-        name: requested.name.or(inherited.name),
-        network: requested.network.or(inherited.network),
-        mode: requested.mode.or(inherited.mode),
-        link: requested.link.or(inherited.link),
-        vlan: requested.vlan.or(inherited.vlan),
-        antispoof: requested.antispoof.or(antispoof),
-        firewall: requested.firewall.or(firewall),
+    inherited.ip6.take_if(|_| requested.ip == Some(IpChoice::None));
+    let addresses = [requested.ip.or(inherited.ip), requested.ip6.or(inherited.ip6)];
+    let has_address = addresses.into_iter().flatten().any(|choice| choice != IpChoice::None);
+    if inherited.antispoof == Some(AntiSpoof::Ip) && !has_address {
+        inherited.antispoof = Some(AntiSpoof::Mac);
     }
+    // As in Ganeti, `auto` keeps the inherited MAC address if the instance keeps its name.
+    requested.mac.take_if(|mac| mac == "auto" && is_same_name);
+    requested.with_defaults(inherited)
+}
+
+/// Removes what belongs to the NIC's network or link.
+fn disconnect(nic: NicRequest) -> NicRequest {
+    NicRequest { ip: None, ip6: None, network: None, mode: None, link: None, vlan: None, ..nic }
 }
 
 /// Whether the new instance could have the address, in whichever node group it is placed.

@@ -12,9 +12,11 @@ use gantry_model::config::exports::{ExportConfig, ORIGINAL_NAME_KEY, OS_LABEL_KE
 use gantry_model::config::machine::{
     Attachment, Board, Controller, DiskDevice, Identity, NicDevice, PciAddress,
 };
-use gantry_model::config::{DISKS_MAX, InstanceSettings, NICS_MAX, OrDefault, OrNone};
+use gantry_model::config::{DISKS_MAX, InstanceSettings, NICS_MAX};
 use gantry_model::errors::Fault;
-use gantry_model::opcodes::{DiskRequest, InstanceCreate, NicRequest};
+use gantry_model::opcodes::{
+    DeviceOption, DeviceOptionError, DiskRequest, InstanceCreate, NicRequest,
+};
 use gantry_model::params::{BackendOverrides, DiskType, HypervisorKind, ParamValue, RawHvParams};
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
@@ -102,6 +104,22 @@ fn read_value<T: DeserializeOwned>(config: &ExportConfig, key: &str) -> Result<O
     config.get(INSTANCE, key).map(read).transpose()
 }
 
+/// Passes the options of a device, such as `nic0`, to `set`.
+fn read_options(
+    config: &ExportConfig,
+    device: &str,
+    options: &[DeviceOption],
+    mut set: impl FnMut(&str, &str) -> Result<(), DeviceOptionError>,
+) -> Result<(), Fault> {
+    for option in options {
+        let key = format!("{device}_{}", option.key);
+        if let Some(text) = config.get(INSTANCE, &key) {
+            set(option.key, text).map_err(|_| invalid_value(&key, text))?;
+        }
+    }
+    Ok(())
+}
+
 fn read_number(config: &ExportConfig, key: &str) -> Result<Option<u64>, Fault> {
     config
         .get(INSTANCE, key)
@@ -168,20 +186,13 @@ fn read_beparams(
 fn read_nics(config: &ExportConfig) -> Result<Vec<NicDescription>, Fault> {
     let mut nics = Vec::new();
     for index in 0..NICS_MAX {
-        let key = |name: &str| format!("nic{index}_{name}");
-        let Some(mac) = read_value(config, &key("mac"))? else { break };
-        let request = NicRequest {
-            mac: Some(mac),
-            ip: read_value(config, &key("ip"))?,
-            ip6: read_value(config, &key("ip6"))?,
-            name: read_value(config, &key("name"))?,
-            network: read_value(config, &key("network"))?.map(|name| OrNone(Some(name))),
-            mode: read_value(config, &key("mode"))?.map(OrDefault::Own),
-            link: read_value(config, &key("link"))?,
-            vlan: read_value(config, &key("vlan"))?,
-            antispoof: read_value(config, &key("antispoof"))?,
-            firewall: read_value(config, &key("firewall"))?,
-        };
+        let mut request = NicRequest::default();
+        read_options(config, &format!("nic{index}"), NicRequest::OPTIONS, |key, text| {
+            request.set_option(key, text)
+        })?;
+        if request.mac.is_none() {
+            break;
+        }
         nics.push(NicDescription { request, device: read_json(config, &format!("nic{index}"))? });
     }
     Ok(nics)
@@ -202,13 +213,16 @@ fn read_disks(
         let ext_params = config.section(INSTANCE).filter_map(|(name, value)| {
             Some((name.strip_prefix(&key("ext_"))?.to_owned(), value.clone()))
         });
-        let request = DiskRequest {
+        let mut request = DiskRequest {
             size: MiB(required(&key("size"))?),
-            name: read_value(config, &key("name"))?,
+
             mode: read_value(config, &key("mode"))?.unwrap_or_default(),
             ext_params: ext_params.collect(),
             ..DiskRequest::default()
         };
+        read_options(config, &format!("disk{index}"), DiskRequest::OPTIONS, |key, text| {
+            request.set_option(key, text)
+        })?;
         let dump: String =
             read_value(config, &key("dump"))?.ok_or_else(|| invalid_value(&key("dump"), ""))?;
         if let Some(bytes) = read_number(config, &key("dump_bytes"))? {

@@ -1,15 +1,14 @@
 //! Writes the `config.ini` of an export.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
 use gantry_model::config::description::{DiskDescription, NicDescription};
 use gantry_model::config::exports::section::{
     BACKEND, EXPORT, HYPERVISOR, HYPERVISOR_DEFAULTS, INSTANCE, MACHINE, OS, SETTINGS,
 };
 use gantry_model::config::exports::{ExportConfig, INSTANCE_UUID_KEY, OS_LABEL_KEY, RAW_OS};
 use gantry_model::config::images::image_name_of;
-use gantry_model::config::{Instance, OrDefault};
 use gantry_model::errors::Fault;
-use gantry_model::opcodes::NicRequest;
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::Timestamp;
 use serde_json::json;
@@ -91,23 +90,10 @@ pub(crate) fn build_config(
 }
 
 fn add_nic(config: &mut ExportConfig, index: usize, nic: NicDescription) {
-    let NicRequest { mac, ip, ip6, name, network, mode, link, vlan, antispoof, firewall } =
-        nic.request;
-    for (key, value) in [
-        ("mac", mac),
-        ("ip", Some(format_or_none(ip))),
-        ("name", Some(format_or_none(name))),
-        ("network", Some(format_or_none(network.and_then(|network| network.0)))),
-        ("mode", mode.and_then(OrDefault::into_own).map(|mode| mode.to_string())),
-        ("link", link),
-        ("vlan", vlan),
-        ("ip6", ip6.map(|ip| ip.to_string())),
-        ("antispoof", antispoof.map(|antispoof| antispoof.to_string())),
-        ("firewall", firewall.map(|names| names.to_string())),
-    ] {
-        if let Some(value) = value {
-            config.set(INSTANCE, format!("nic{index}_{key}"), value);
-        }
+    // Ganeti requires these keys.
+    let unset = ["ip", "name", "network"].map(|key| (key, "None".to_owned()));
+    for (key, value) in unset.into_iter().chain(nic.request.options()) {
+        config.set(INSTANCE, format!("nic{index}_{key}"), value);
     }
     if let Some(device) = nic.device {
         config.set(MACHINE, format!("nic{index}"), json!(device));
@@ -116,14 +102,15 @@ fn add_nic(config: &mut ExportConfig, index: usize, nic: NicDescription) {
 
 fn add_disk(config: &mut ExportConfig, index: usize, disk: DiskDescription) {
     let DiskDescription { request, dump, stable_id, device } = disk;
-    for (key, value) in [
+    let fixed = [
         ("ivname", format!("disk/{index}")),
         ("dump", dump),
         ("origin", format_or_none(stable_id)),
         ("size", request.size.0.to_string()),
-        ("name", format_or_none(request.name)),
+        ("name", "None".to_owned()),
         ("mode", request.mode.as_str().to_owned()),
-    ] {
+    ];
+    for (key, value) in fixed.into_iter().chain(request.options()) {
         config.set(INSTANCE, format!("disk{index}_{key}"), value);
     }
     for (key, value) in request.ext_params {
