@@ -39,6 +39,12 @@ mod provider_router;
 mod rbd;
 mod registry;
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use gantry_host::{Pool, RealRunner};
+use gantry_model::ids::ClusterUuid;
+
 pub use blockdev::BlockdevStorage;
 pub use content::Content;
 pub use content::checksums::{CHECKSUM_BLOCK_BYTES, block_checksums};
@@ -70,3 +76,62 @@ pub use lvm::{LvmStorage, ThinStorage, create_group, list_machine_disks};
 pub use provider_router::ProviderRouter;
 pub use rbd::RbdStorage;
 pub use registry::StorageRegistry;
+
+/// What the built-in backends need to know about their node.
+pub struct NodeStorageConfig<'a> {
+    /// The node's cluster, which marks shared storage as its own.
+    pub cluster: ClusterUuid,
+    /// The node's name.
+    pub node: &'a str,
+    /// The directory of `file` disks.
+    pub file_dir: &'a str,
+    /// The directory of `sharedfile` disks; empty if there is none.
+    pub shared_file_dir: &'a str,
+    /// The other directories that may hold disks.
+    pub allowed_paths: AllowedPaths,
+    /// The directories that are searched for `ext` providers.
+    pub provider_dirs: Vec<PathBuf>,
+    /// Where the attachments of `ext` disks are recorded.
+    pub attached_dir: PathBuf,
+    /// Where fake disks are recorded.
+    pub fake_dir: PathBuf,
+}
+
+/// Registers every backend of this crate that the node can use. A new backend needs one line here.
+///
+/// # Errors
+/// If a directory in `config` cannot be used.
+pub fn built_in_backends(config: NodeStorageConfig<'_>) -> Result<StorageRegistry, StorageError> {
+    let (runner, pool) = (Arc::new(RealRunner), Arc::new(Pool));
+    let allowed = config.allowed_paths;
+    let files = FileStorage::new(config.file_dir, pool.clone())?
+        .with_allowed_paths(allowed.clone())
+        .with_foreign_directory(config.shared_file_dir);
+    let ext =
+        ExtStorage::new(runner.clone(), pool.clone(), config.provider_dirs, config.attached_dir);
+    let fakes = fake::FakeStore::in_directory(&config.fake_dir, pool.clone())?;
+    let mut backends: Vec<Arc<dyn Storage>> = vec![
+        Arc::new(files),
+        Arc::new(ext),
+        Arc::new(GlusterStorage::new(runner.clone(), pool.clone(), allowed.clone())),
+        Arc::new(RbdStorage::new(runner.clone())),
+        Arc::new(BlockdevStorage::new(pool.clone())),
+        Arc::new(DisklessStorage),
+        Arc::new(fake::FakeStorage::new(&fakes, config.node)),
+        Arc::new(fake::FakeStorage::mirrored(&fakes, config.node)),
+    ];
+    if !config.shared_file_dir.is_empty() {
+        let shared = FileStorage::shared(config.shared_file_dir, pool)?
+            .with_marker(SharedMarker::new(config.cluster))
+            .with_foreign_directory(config.file_dir);
+        backends.push(Arc::new(shared.with_allowed_paths(allowed)));
+    }
+    // LVM works for root only.
+    if nix::unistd::geteuid().is_root() {
+        let lvm = Arc::new(LvmStorage::new(runner.clone()));
+        backends.push(Arc::new(DrbdStorage::new(runner, Arc::clone(&lvm))));
+        backends.push(Arc::new(ThinStorage::new(Arc::clone(&lvm))));
+        backends.push(lvm);
+    }
+    Ok(backends.into_iter().fold(StorageRegistry::new(), StorageRegistry::with))
+}

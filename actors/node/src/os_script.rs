@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, Device, stall};
-use gantry_model::config::DiskTemplate;
+use gantry_model::config::disks::DiskKind;
 use gantry_model::config::os::{
     OsDefinition, OsScript, find_usable, parameter_variable, split_variant,
 };
@@ -157,10 +157,8 @@ async fn restore_file_sizes(call: &InstanceRunOsScript, env: &NodeEnv) -> Result
         let attempted = format!("restore the size of disk {}", disk.index);
         let to_fault = |error| disk_fault(&error, &attempted);
         let storage = storage_of(env, disk, &attempted)?;
-        if matches!(
-            disk.template(),
-            DiskTemplate::File | DiskTemplate::SharedFile | DiskTemplate::Gluster
-        ) && let Some(found) = storage.find(disk).await.map_err(to_fault)?
+        if disk.template().rules().kind == DiskKind::File
+            && let Some(found) = storage.find(disk).await.map_err(to_fault)?
             && found.size_bytes < disk.size.bytes()
             && let Some(growth) = storage.capabilities().grow
         {

@@ -2,7 +2,7 @@
 
 use gantry_host::Command;
 use gantry_model::config::machine::{Board, Controller, DISK_SLOTS_END, DiskDevice, Machine};
-use gantry_model::config::{DiskMode, DiskTemplate, FirmwareDisk, GuestSpec, Volume};
+use gantry_model::config::{DiskMode, FirmwareDisk, GuestSpec, Volume};
 use gantry_model::params::{
     BootDevice, CdMedium, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType, KvmParams,
     ScsiController,
@@ -269,9 +269,8 @@ pub(crate) fn disk_device(params: &KvmParams, machine: &Machine, disk: &Volume) 
         Bus::Ide => format!("ide-hd,bus=ide.{},unit={}", disk_idx / 2, disk_idx % 2),
         Bus::Scsi(device) => format!("{device},bus=scsi.0,scsi-id={disk_idx}"),
         Bus::Virtio => {
-            // Gluster acknowledges requests to zero a range without carrying them out.
-            let is_gluster = disk.template() == DiskTemplate::Gluster;
-            let zeroes = if is_gluster { ",write-zeroes=off" } else { "" };
+            let is_unreliable = disk.template().features().ignores_write_zeroes;
+            let zeroes = if is_unreliable { ",write-zeroes=off" } else { "" };
             let iothread = if params.disk_iothread {
                 format!(",iothread={IOTHREAD_ID}")
             } else {
@@ -316,12 +315,11 @@ pub(crate) fn blockdev_options(
             BlockDriver::Rbd { pool, image: name, namespace, user, conf }
         }
     };
-    // Shared disks bypass the page cache, so that two nodes never see different content. So do thin
-    // volumes: a write to a full pool must fail at once, so that QEMU pauses the guest and retries.
+    // Shared disks bypass the page cache, so that two nodes never see different content.
     let template = disk.template();
     let is_shared = template.is_reachable_everywhere() || template.is_mirrored();
     let direct =
-        params.disk_cache == DiskCache::None || is_shared || template == DiskTemplate::Thin;
+        params.disk_cache == DiskCache::None || is_shared || template.features().needs_direct_io;
     let cache = direct.then_some(CacheOptions { direct, no_flush: false });
     let discard = (params.disk_discard == DiskDiscard::Unmap).then_some(Discard::Unmap);
     let file = Box::new(Blockdev { cache, discard, ..Blockdev::new(driver) });

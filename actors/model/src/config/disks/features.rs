@@ -26,6 +26,11 @@ pub struct Features {
     pub live_conversion: bool,
     /// The template to which the disks of a stopped guest can be converted without a copy.
     pub in_place_conversion: Option<DiskTemplate>,
+    /// Whether QEMU must bypass the page cache even on local storage, so that a write to a full
+    /// pool fails at once. QEMU then pauses the guest, and retries.
+    pub needs_direct_io: bool,
+    /// Whether the storage acknowledges requests to zero a range without carrying them out.
+    pub ignores_write_zeroes: bool,
     /// How a node finds out whether a disk exists.
     pub lookup: Lookup,
     /// How an unresponsive node is prevented from writing.
@@ -51,6 +56,8 @@ impl Features {
         network_replication: false,
         live_conversion: true,
         in_place_conversion: None,
+        needs_direct_io: false,
+        ignores_write_zeroes: false,
         lookup: Lookup::Local,
         fencing: Fencing::None,
         pool_setting: None,

@@ -45,6 +45,7 @@ pub(crate) const RULES: Rules = Rules {
     features: Features {
         // A guest's device for Gluster has fewer features than the others, and cannot change.
         live_conversion: false,
+        ignores_write_zeroes: true,
         lookup: Lookup::Remote,
         pool_setting: Some("gluster_storage_dir"),
         ..Features::NONE

@@ -1,6 +1,6 @@
 //! Disk templates as the master sees them, with one file per template.
 //!
-//! To add a template, write a file with its [`Rules`] and add an entry to the table below. The
+//! To add a template, write a file with its [`Rules`] and add it to the tables below. The
 //! storage backend implements the disks on the node.
 
 mod blockdev;
@@ -23,7 +23,7 @@ mod thin;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub use self::blockdev::{InvalidDevicePath, check_device_path};
 pub use self::drbd::{
@@ -36,9 +36,8 @@ pub use self::ext::{
 pub use self::features::{Backing, Features, Fencing, Lookup};
 pub use self::gluster::{GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams};
 pub use self::health::DiskProblem;
-pub use self::parameters::{
-    DISK_PARAMETERS, DiskAccess, DiskDefaults, DiskOverrides, disk_parameters_of,
-};
+pub use self::parameters::{DiskAccess, DiskDefaults, disk_parameters_of};
+use self::parameters::{disk_overrides, is_default};
 pub use self::plain::{
     LvmNameError, PlainOverrides, PlainParams, check_group_name, check_volume_name,
 };
@@ -47,7 +46,7 @@ pub use self::thin::THIN_POOL;
 use crate::config::{Cluster, Defaults};
 use crate::ids::DiskUuid;
 use crate::names::InstanceName;
-use crate::params::InheritedValue;
+use crate::params::{InheritedOverrides, InheritedSpec, InheritedValue};
 
 /// How the master handles a disk template.
 #[derive(Clone, Copy, Debug)]
@@ -257,6 +256,27 @@ templates! {
     /// Disks that exist only in a record, with a replica on each of two nodes.
     FakeMirrored "fake-mirrored" = fake_mirrored
 }
+
+disk_overrides! {
+    drbd: DrbdOverrides,
+    ext: ExtOverrides,
+    gluster: GlusterOverrides,
+    plain: PlainOverrides,
+    rbd: RbdOverrides,
+}
+
+/// The parameters of each template that has any or that Ganeti has, sorted by template.
+pub const DISK_PARAMETERS: &[(&str, &[InheritedSpec])] = &[
+    ("blockdev", &[]),
+    ("diskless", &[]),
+    ("drbd", DrbdParams::SPECS),
+    ("ext", ExtParams::SPECS),
+    ("file", &[]),
+    ("gluster", GlusterParams::SPECS),
+    ("plain", PlainParams::SPECS),
+    ("rbd", RbdParams::SPECS),
+    ("sharedfile", &[]),
+];
 
 /// Returns Ganeti's names for these templates as a JSON list without duplicates.
 pub(crate) fn ganeti_template_names(templates: &[DiskTemplate]) -> Value {

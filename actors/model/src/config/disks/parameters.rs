@@ -4,14 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::drbd::{DrbdOverrides, DrbdParams};
-use super::ext::{ExtOverrides, ExtParams};
-use super::gluster::{GlusterOverrides, GlusterParams};
-use super::plain::{PlainOverrides, PlainParams};
-use super::rbd::{RbdOverrides, RbdParams};
-use crate::params::{InheritedOverrides, InheritedSpec, InheritedValue};
+use super::{DISK_PARAMETERS, DiskOverrides};
+use crate::params::{InheritedSpec, InheritedValue};
 
 /// How a guest reaches a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -43,26 +38,13 @@ impl InheritedValue for DiskAccess {
     }
 }
 
-/// The parameters of each template that Ganeti has, sorted by template.
-pub const DISK_PARAMETERS: &[(&str, &[InheritedSpec])] = &[
-    ("blockdev", &[]),
-    ("diskless", &[]),
-    ("drbd", DrbdParams::SPECS),
-    ("ext", ExtParams::SPECS),
-    ("file", &[]),
-    ("gluster", GlusterParams::SPECS),
-    ("plain", PlainParams::SPECS),
-    ("rbd", RbdParams::SPECS),
-    ("sharedfile", &[]),
-];
-
-/// The parameters of a template; `None` if Ganeti has no template of this name.
+/// The parameters of a template; `None` if `--disk-parameters` does not take this name.
 #[must_use]
 pub fn disk_parameters_of(template: &str) -> Option<&'static [InheritedSpec]> {
     DISK_PARAMETERS.iter().find_map(|(name, specs)| (*name == template).then_some(*specs))
 }
 
-fn is_default<T: Default + PartialEq>(overrides: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(overrides: &T) -> bool {
     *overrides == T::default()
 }
 
@@ -77,7 +59,7 @@ pub struct DiskDefaults<'a> {
 /// Declares [`DiskOverrides`] with one field per template, and one method of [`DiskDefaults`] per
 /// template. Both are named after the template.
 macro_rules! disk_overrides {
-    ($($template:ident: $overrides:ident,)*) => {
+    ($($template:ident: $overrides:ty,)*) => {
         /// The disk parameters that the cluster or a node group sets.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -139,13 +121,7 @@ macro_rules! disk_overrides {
     };
 }
 
-disk_overrides! {
-    drbd: DrbdOverrides,
-    ext: ExtOverrides,
-    gluster: GlusterOverrides,
-    plain: PlainOverrides,
-    rbd: RbdOverrides,
-}
+pub(super) use disk_overrides;
 
 impl DiskOverrides {
     /// The parameters that are set, as canonical text by template and name.

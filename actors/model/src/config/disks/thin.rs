@@ -12,6 +12,7 @@ pub(crate) const RULES: Rules = Rules {
         tracks_changes: true,
         pool_setting: Some("vg_name"),
         explain_full_pool: Some(explain_full_pool),
+        needs_direct_io: true,
         ..Features::NONE
     },
     locate: |new| DiskLocation::Thin {

@@ -212,7 +212,8 @@ fn export_logical_id(location: &DiskLocation, old: Option<&format::Disk>) -> Opt
         DiskLocation::Rbd { name, .. } => ("rbd", name),
         DiskLocation::Ext { provider, name, .. } => (provider, name),
         DiskLocation::Blockdev { path } => ("manual", path),
-        DiskLocation::Thin { .. } | DiskLocation::Fake | DiskLocation::FakeMirrored => return None,
+        // Ganeti lacks the others.
+        _ => return None,
     };
     Some(LogicalId::Named(kind.to_owned(), id.to_owned()))
 }
