@@ -70,6 +70,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
         entry::<QueryTable>(&to),
+        entry::<gantry_model::messages::GetInstances>(&to),
         entry::<QueryFields>(&to),
         entry::<QueryJobs>(&to),
         entry::<WaitJob>(&to),

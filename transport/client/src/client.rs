@@ -14,11 +14,11 @@ use gantry_model::jobs::plan::JobPlan;
 use gantry_model::messages::{
     ActorTree, ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CANCEL_TIMEOUT, CancelJob,
     CancelOutcome, ChangeJobPriority, ChangeQueue, ClusterInfo, ConsoleChunk, ExportState, Fields,
-    FlightRow, FoundTag, JOB_RECORDS_MAX, LinkTable, MASTER_FAILOVER_TIMEOUT, MasterFailover,
-    PauseWatcher, PlanJob, PriorityOutcome, QueryActorTree, QueryCluster, QueryFields, QueryFlight,
-    QueryJobs, QueryLinks, QueryLocks, QuerySubmission, QueryTable, ReadConsole, SearchTags,
-    StateChunk, SubmitJobs, TokenIssue, TokenIssued, WriteConsole, cluster_path, inspector_path,
-    locks_path,
+    FlightRow, FoundTag, GetInstances, InstanceDetails, InstancePage, JOB_RECORDS_MAX, LinkTable,
+    MASTER_FAILOVER_TIMEOUT, MasterFailover, PauseWatcher, PlanJob, PriorityOutcome,
+    QueryActorTree, QueryCluster, QueryFields, QueryFlight, QueryJobs, QueryLinks, QueryLocks,
+    QuerySubmission, QueryTable, ReadConsole, SearchTags, StateChunk, SubmitJobs, TokenIssue,
+    TokenIssued, WriteConsole, cluster_path, inspector_path, locks_path,
 };
 use gantry_model::opcodes::NewJob;
 use gantry_model::query::{Pattern, Resource, Table};
@@ -372,6 +372,39 @@ impl Client {
             table.rest = page.rest;
         }
         Ok(table)
+    }
+
+    /// Reads whole instances: the named ones in this order, or all if there are no names. For a few
+    /// fields of many instances, [`Client::list`] is cheaper.
+    ///
+    /// # Errors
+    /// [`ClientError::Fault`] if a name is unknown, and [`ClientError::GaveUp`] if there is no
+    /// reply.
+    pub async fn get_instances(
+        &self,
+        names: &[String],
+    ) -> Result<Vec<InstanceDetails>, ClientError> {
+        let mut message = GetInstances { names: names.to_vec(), from: None, at: self.at };
+        let mut instances = Vec::new();
+        loop {
+            let page: InstancePage = self.read(&cluster_path(), &message).await?;
+            instances.extend(page.instances);
+            if page.rest.is_none() || page.rest == message.from {
+                return Ok(instances);
+            }
+            message.from = page.rest;
+        }
+    }
+
+    /// Reads one instance by its name or UUID.
+    ///
+    /// # Errors
+    /// As [`Client::get_instances`].
+    pub async fn get_instance(&self, name: &str) -> Result<InstanceDetails, ClientError> {
+        self.get_instances(&[name.to_owned()]).await?.pop().ok_or_else(|| ClientError::Protocol {
+            message: GetInstances::WIRE_NAME,
+            reason: format!("the answer lacks {name}"),
+        })
     }
 
     /// Fetches one page of a table, for callers that cannot hold all of it. [`Table::rest`] says

@@ -25,8 +25,8 @@ pub use self::changed_rows::{TableSources, changed_rows};
 pub use self::column::{LiveData, Names};
 pub use self::filter::{CompareAs, CompiledFilter, FilterField};
 pub use self::instance::{
-    InstanceProblems, console_info, disconnected_instances, down_instances, instance_problems,
-    instance_status,
+    InstanceProblems, console_info, disconnected_instances, down_instances, get_instances,
+    instance_details, instance_problems, instance_status,
 };
 pub use self::instances_by_node::InstancesByNode;
 pub use self::page::NAMED_ROWS_MAX;

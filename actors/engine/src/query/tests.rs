@@ -1,6 +1,7 @@
 //! Tests of queries and of the observed state.
 
 mod columns;
+mod details;
 mod filter_properties;
 mod filters;
 mod fixture;

@@ -51,8 +51,8 @@ use gantry_model::levels::LevelStatus;
 use gantry_model::messages::{
     AnnounceAbsence, ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew,
     CertificateRevoke, ChangeAdoption, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
-    ConfirmMaster, ConfirmStep, ExportState, HandOver, ImportObjects, Join, LocksGranted,
-    MasterFailover, Merge, PauseWatcher, PlanJob, QueryCertificates, QueryCluster,
+    ConfirmMaster, ConfirmStep, ExportState, GetInstances, HandOver, ImportObjects, Join,
+    LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob, QueryCertificates, QueryCluster,
     QueryClusterInventory, QueryEvents, QueryFields, QueryHealth, QueryHistory, QueryJobs,
     QueryRevocationList, QueryTable, QueryTrust, RenewLease, Report, ReportLocal, ReportReplicas,
     SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
@@ -301,6 +301,7 @@ impl Actor for ClusterActor {
             .on::<SubmitJobs>()
             .on::<PlanJob>()
             .on::<QueryTable>()
+            .on::<GetInstances>()
             .on::<QueryFields>()
             .on::<QueryJobs>()
             .on::<ArchiveJobs>()

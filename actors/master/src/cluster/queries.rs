@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gantry_engine::query::{
     InstancesByNode, LiveData, NAMED_ROWS_MAX, ObservedState, QueryParams, execute_query,
-    field_definitions, search_tags,
+    field_definitions, get_instances, search_tags,
 };
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
@@ -16,8 +16,8 @@ use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::LockRow;
 use gantry_model::messages::{
-    ClusterInfo, Fields, FoundTag, JOB_RECORDS_MAX, QueryCluster, QueryFields, QueryJobs,
-    QueryLocks, QueryTable, SearchTags, Versions,
+    ClusterInfo, Fields, FoundTag, GetInstances, InstancePage, JOB_RECORDS_MAX, QueryCluster,
+    QueryFields, QueryJobs, QueryLocks, QueryTable, SearchTags, Versions,
 };
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Resource, Table, TableCursor};
@@ -47,10 +47,40 @@ impl Handler<QueryTable> for ClusterActor {
         reply: Reply<Result<Table, Fault>>,
         ctx: &mut Context<Self>,
     ) {
+        if matches!(message.resource, Resource::Instance | Resource::Node) {
+            return self.after_first_reports(message, reply, ctx, Self::answer_table);
+        }
+        self.answer_table(message, reply, &ctx.delivery().clone(), ctx);
+    }
+}
+
+impl Handler<GetInstances> for ClusterActor {
+    fn handle(
+        &mut self,
+        message: GetInstances,
+        reply: Reply<Result<InstancePage, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        self.after_first_reports(message, reply, ctx, Self::answer_instances);
+    }
+}
+
+/// A method that answers the query `M`.
+type Answer<M, T> =
+    fn(&ClusterActor, M, Reply<Result<T, Fault>>, &Delivery, &mut Context<ClusterActor>);
+
+impl ClusterActor {
+    /// Delays a query while a new master still awaits the reports of connected nodes.
+    fn after_first_reports<M: 'static, T: Send + 'static>(
+        &self,
+        message: M,
+        reply: Reply<Result<T, Fault>>,
+        ctx: &mut Context<Self>,
+        answer: Answer<M, T>,
+    ) {
         let delivery = ctx.delivery().clone();
-        let shows_nodes = matches!(message.resource, Resource::Instance | Resource::Node);
-        if !shows_nodes || !self.awaits_reports() {
-            return self.answer_table(message, reply, &delivery, ctx);
+        if !self.awaits_reports() {
+            return answer(self, message, reply, &delivery, ctx);
         }
         let slot = match self.query_pool.admit(&delivery) {
             Ok(slot) => slot,
@@ -60,12 +90,38 @@ impl Handler<QueryTable> for ClusterActor {
             .saturating_duration_since(self.context.system.platform().clock().now());
         ctx.spawn_then(tokio::time::sleep(remaining), move |actor, (), ctx| {
             drop(slot);
-            actor.answer_table(message, reply, &delivery, ctx);
+            answer(actor, message, reply, &delivery, ctx);
         });
     }
-}
 
-impl ClusterActor {
+    fn answer_instances(
+        &self,
+        message: GetInstances,
+        reply: Reply<Result<InstancePage, Fault>>,
+        delivery: &Delivery,
+        ctx: &mut Context<Self>,
+    ) {
+        let state = match self.context.verified_state() {
+            Ok(state) => state,
+            Err(fault) => return reply.send(Err(fault)),
+        };
+        if message.at.is_none() && message.names.len() == 1 {
+            return reply.send(get_instances(&state, &self.observed, &message));
+        }
+        let (context, observed, at) =
+            (self.context.clone(), Arc::clone(&self.observed), message.at);
+        let reading = async move {
+            let Some(revision) = at else { return Ok((ClusterState::clone(&state), observed)) };
+            let (past, _) =
+                super::events::reconstruct_config_before(&context, &state, revision).await?;
+            Ok((past, Arc::new(ObservedState::historical())))
+        };
+        let describe = move |(state, observed): (ClusterState, Arc<ObservedState>)| {
+            get_instances(&state, &observed, &message)
+        };
+        self.answer_on_pool("describe instances", reading, describe, reply, delivery, ctx);
+    }
+
     fn answer_table(
         &self,
         message: QueryTable,

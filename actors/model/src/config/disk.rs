@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::disks::{DiskLocation, DiskTemplate};
 use crate::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
 use crate::names::InstanceName;
+use crate::opcodes::DiskRequest;
 use crate::params::KvmParams;
 use crate::units::MiB;
 
@@ -217,6 +218,18 @@ pub const FIRMWARE_DISK_SIZE: MiB = MiB(4);
 pub const FIRMWARE_DISK_SIZE_MAX: MiB = MiB(64);
 
 impl Disk {
+    /// The request that creates such a disk, apart from its place in a storage. Backups, clones and
+    /// `instance info` all read a disk through this.
+    #[must_use]
+    pub fn to_request(&self) -> DiskRequest {
+        DiskRequest {
+            size: self.size,
+            mode: self.mode,
+            name: self.name.clone(),
+            ..DiskRequest::default()
+        }
+    }
+
     /// An id that stays the same across moves and conversions.
     #[must_use]
     pub fn stable_id(&self) -> DiskUuid {

@@ -7,6 +7,7 @@ mod cluster;
 mod events;
 mod fencing;
 mod inspect;
+mod instances;
 mod job_ends;
 mod local;
 mod locks;
@@ -48,6 +49,10 @@ pub use fencing::{
 use gantry_wire::ActorPath;
 pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,
+};
+pub use instances::{
+    DiskDetails, GetInstances, GuestEvent, InstanceDetails, InstancePage, LastLocalAction,
+    NicDetails, NodeInGroup, ObservedInstance, os_label,
 };
 pub use job_ends::{JOB_ENDS_MAX, QueryJobEnds};
 pub use local::{

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use gantry_engine::query::{ObservedState, instance_details};
 use gantry_engine::state::ClusterState;
 use gantry_model::compat;
 use gantry_model::config::{AdminState, Disk, Instance, MirrorState, ReplicaProblem};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::messages::{NicDetails, os_label};
 use gantry_model::opcodes::InstanceQueryData;
-use gantry_model::query::Resource;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use serde_json::{Value, json};
 
@@ -20,32 +21,6 @@ use crate::wrong_input;
 
 /// The major number of DRBD's devices.
 const DRBD_MAJOR: u32 = 147;
-
-/// The keys of the result, each with the query field that provides its value.
-const COLUMNS: [(&str, &str); 22] = [
-    ("name", "name"),
-    ("config_state", "admin_state"),
-    ("pnode", "pnode"),
-    ("pnode_group_uuid", "pnode.group.uuid"),
-    ("pnode_group_name", "pnode.group"),
-    ("snodes", "snodes"),
-    ("snodes_group_uuids", "snodes.group.uuid"),
-    ("snodes_group_names", "snodes.group"),
-    ("os", "os"),
-    ("disk_template", "disk_template"),
-    ("hypervisor", "hypervisor"),
-    ("network_port", "network_port"),
-    ("hv_instance", "custom_hvparams"),
-    ("hv_actual", "hvparams"),
-    ("be_instance", "custom_beparams"),
-    ("be_actual", "beparams"),
-    ("os_instance", "custom_osparams"),
-    ("os_actual", "osparams"),
-    ("serial_no", "serial_no"),
-    ("mtime", "mtime"),
-    ("ctime", "ctime"),
-    ("uuid", "uuid"),
-];
 
 type Replicas = BTreeMap<(NodeUuid, DiskUuid), MirrorState>;
 
@@ -117,31 +92,33 @@ fn describe_instance(
     is_running: Option<bool>,
     replicas: &Replicas,
 ) -> Result<Value, Fault> {
-    let fields = COLUMNS.map(|(_, column)| column.to_owned());
-    let names = [instance.name.to_string()];
-    let table =
-        gantry_engine::query::query_config(state, None, Resource::Instance, &fields, &names)?;
-    let cells = table.rows.into_iter().flatten().zip(table.fields);
-    let values = cells.map(|(cell, field)| compat::cell_json(cell, field.kind));
-    let mut info: Value = COLUMNS.iter().map(|(key, _)| *key).zip(values).collect();
-    let defaults = guest::defaults(state, instance.primary)?;
-    let nics = instance.nics.iter().map(|nic| {
-        let network = nic.network.and_then(|uuid| state.networks.get(&uuid));
-        let name = network.map(|network| json!({ "name": network.name }));
-        let params = defaults.nic_parameters(nic);
-        json!([
-            nic.name,
-            nic.uuid,
-            nic.ip,
-            nic.mac,
-            params.mode,
-            params.link,
-            params.vlan,
-            nic.network,
-            name
-        ])
+    let details = instance_details(state, &ObservedState::historical(), instance)?;
+    let secondaries = details.secondary.as_slice();
+    let mut own_beparams = json!(details.own_beparams);
+    own_beparams
+        .as_object_mut()
+        .into_iter()
+        .for_each(|own| own.retain(|_, value| !value.is_null()));
+    let nics = details.nics.iter().map(|NicDetails { config: nic, params, network, .. }| {
+        let name = network.as_ref().map(|name| json!({ "name": name }));
+        let (mode, link, vlan) = (params.mode, &params.link, &params.vlan);
+        json!([nic.name, nic.uuid, nic.ip, nic.mac, mode, link, vlan, nic.network, name])
     });
-    info["nics"] = nics.collect();
+    let mut info = json!({
+        "name": details.name, "uuid": details.uuid, "config_state": details.admin_state.as_str(),
+        "pnode": details.primary.name, "pnode_group_uuid": details.primary.group_uuid,
+        "pnode_group_name": details.primary.group,
+        "snodes": Vec::from_iter(secondaries.iter().map(|node| &node.name)),
+        "snodes_group_uuids": Vec::from_iter(secondaries.iter().map(|node| node.group_uuid)),
+        "snodes_group_names": Vec::from_iter(secondaries.iter().map(|node| &node.group)),
+        "os": os_label(&details.os, &details.osparams), "disk_template": details.disk_template,
+        "hypervisor": details.hypervisor.as_str(), "network_port": details.network_port,
+        "hv_instance": details.own_hvparams, "hv_actual": details.hvparams,
+        "be_instance": own_beparams, "be_actual": details.beparams,
+        "os_instance": details.osparams, "os_actual": details.osparams,
+        "serial_no": details.serial, "nics": Value::from_iter(nics),
+        "mtime": compat::seconds_json(details.mtime), "ctime": compat::seconds_json(details.ctime),
+    });
     let is_offline = instance.admin_state == AdminState::Offline;
     info["run_state"] = json!(is_running.map(|is_running| match (is_running, is_offline) {
         (true, _) => "up",

@@ -1,6 +1,4 @@
 //! Describes an instance for a backup, an export or a clone.
-//!
-//! Disks are taken apart field by field, so the compiler asks about a new field here.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::description::{
@@ -75,23 +73,14 @@ pub(crate) fn describe_with_defaults(
 }
 
 fn describe_disk(disk: &Disk, devices: &Devices) -> DiskDescription {
-    let Disk {
-        uuid,
-        instance: _,
-        index: _,
-        size,
-        mode,
-        name,
-        location,
-        growth: _,
-        damage: _,
-        origin: _,
-    } = disk.clone();
-    let ext_params = location.provider_options();
-    // The pool belongs to the node.
-    let request = DiskRequest { size, mode, name, ext_params, ..DiskRequest::default() };
+    let request = DiskRequest { ext_params: disk.location.provider_options(), ..disk.to_request() };
     let device = devices.disks.get(&disk.stable_id()).cloned();
-    DiskDescription { request, dump: uuid.to_string(), stable_id: Some(disk.stable_id()), device }
+    DiskDescription {
+        request,
+        dump: disk.uuid.to_string(),
+        stable_id: Some(disk.stable_id()),
+        device,
+    }
 }
 
 fn describe_nic(state: &ClusterState, nic: &Nic, devices: &Devices) -> NicDescription {

@@ -10,11 +10,10 @@ use gantry_framework::output::info::Info;
 use gantry_framework::output::values::or_none;
 use gantry_framework::parse::size::{Unit, format_size};
 use gantry_model::config::DiskTemplate;
+use gantry_model::ids::DiskUuid;
+use gantry_model::messages::InstanceDetails;
 use gantry_model::opcodes::InstanceQueryData;
 use serde::Deserialize;
-
-use super::details::{Configuration, LiveState};
-use super::info::{is_running, item};
 
 /// How long to wait for the job that asks the replicas. It takes ten seconds if a node has just
 /// failed. A higher value holds back all other details while the queue is paused.
@@ -26,7 +25,7 @@ const STORAGE_FAILED: u8 = 3;
 /// The current state of DRBD devices, by the UUID of their disk. Scripts decide from it whether a
 /// node may reboot, so it comes from the nodes and not from their last reports.
 #[derive(Default)]
-pub(super) struct ReplicaStatuses(BTreeMap<String, DiskStatus>);
+pub(super) struct ReplicaStatuses(BTreeMap<DiskUuid, DiskStatus>);
 
 #[derive(Deserialize)]
 struct InstanceData {
@@ -35,7 +34,7 @@ struct InstanceData {
 
 #[derive(Deserialize)]
 struct DiskStatus {
-    uuid: String,
+    uuid: DiskUuid,
     pstatus: Option<DeviceStatus>,
     sstatus: Option<DeviceStatus>,
 }
@@ -53,19 +52,17 @@ struct DeviceStatus {
 }
 
 impl ReplicaStatuses {
-    /// `states` is empty if only the configuration is shown.
+    /// Asks about the instances that have DRBD disks and a status.
     pub(super) async fn query(
         ctx: &mut Context<'_>,
-        instances: &[Configuration],
-        states: &[LiveState],
+        instances: &[InstanceDetails],
     ) -> Result<Self, CommandError> {
         let names: Vec<_> = instances
             .iter()
-            .zip(states)
-            .filter(|(instance, live)| {
-                instance.disk_template == DiskTemplate::Drbd && live.status.is_some()
+            .filter(|instance| {
+                instance.disk_template == DiskTemplate::Drbd && instance.observed.status.is_some()
             })
-            .map(|(instance, _)| instance.name.clone())
+            .map(|instance| instance.name.clone())
             .collect();
         let jobs = names.chunks(InstanceQueryData::INSTANCES_MAX).map(|names| {
             vec![InstanceQueryData { instances: names.to_vec(), is_static: false }.into()]
@@ -80,7 +77,7 @@ impl ReplicaStatuses {
             let by_name = BTreeMap::<String, InstanceData>::deserialize(result)
                 .map_err(|error| CommandError::failure(format!("unexpected result: {error}")))?;
             let disks = by_name.into_values().flat_map(|instance| instance.disks);
-            statuses.extend(disks.map(|disk| (disk.uuid.clone(), disk)));
+            statuses.extend(disks.map(|disk| (disk.uuid, disk)));
         }
         Ok(Self(statuses))
     }
@@ -103,31 +100,28 @@ impl std::fmt::Display for DeviceStatus {
 }
 
 pub(super) fn disk_info(
-    instance: &Configuration,
-    live: Option<&LiveState>,
+    instance: &InstanceDetails,
     replicas: &ReplicaStatuses,
     index: usize,
 ) -> Info {
     let template = instance.disk_template;
+    let disk = &instance.disks[index];
     let title = format!("disk/{index}");
-    let size = format_size(instance.disk_sizes[index], Unit::H);
+    let size = format_size(disk.request.size, Unit::H);
     let mut rows = vec![(title.as_str(), Info::Text(format!("{template}, size {size}")))];
-    let problems = live.and_then(|live| live.disk_problems.as_deref()).unwrap_or_default();
-    rows.extend(item(problems, index).map(|problem| ("problem", Info::text(problem))));
-    let mode = instance.disk_modes.get(index).map(|mode| mode.as_str());
-    rows.push(("access mode", Info::Text(or_none(mode))));
+    rows.extend(disk.problem.as_ref().map(|problem| ("problem", Info::text(problem))));
+    rows.push(("access mode", Info::text(disk.request.mode.as_str())));
 
-    let uuid = instance.disk_uuids.get(index);
-    let id = item(&instance.disk_logical_ids, index).map(Vec::as_slice).unwrap_or_default();
+    let id = disk.logical_id.as_slice();
     let mut children = None;
     match (template, id) {
         (_, []) => {}
         (DiskTemplate::Drbd, [group, data, meta_group, meta, port, minor, ..]) => {
-            let nodes = [&instance.primary].into_iter().chain(&instance.secondaries);
-            let nodes = nodes.map(|node| Info::Text(format!("{node}, minor={minor}")));
+            let nodes = [&instance.primary].into_iter().chain(&instance.secondary);
+            let nodes = nodes.map(|node| Info::Text(format!("{}, minor={minor}", node.name)));
             rows.extend(["nodeA", "nodeB"].into_iter().zip(nodes));
             rows.push(("port", Info::text(port)));
-            if let Some(disk) = uuid.and_then(|uuid| replicas.0.get(uuid)) {
+            if let Some(disk) = disk.uuid.and_then(|uuid| replicas.0.get(&uuid)) {
                 rows.extend(disk.pstatus.as_ref().map(|device| ("on primary", Info::text(device))));
                 rows.extend(
                     disk.sstatus.as_ref().map(|device| ("on secondary", Info::text(device))),
@@ -144,18 +138,18 @@ pub(super) fn disk_info(
         _ => rows.push(("logical_id", Info::Inline(id.to_vec()))),
     }
     // The device exists as long as the guest runs.
-    if is_running(live)
+    if instance.observed.is_running == Some(true)
         && let Some(path) = disk_path(template, id)
     {
         rows.push(("on primary", Info::Text(format!("{path} (N/A:N/A)"))));
     }
-    rows.push(("name", Info::Text(or_none(item(&instance.disk_names, index)))));
-    rows.push(("UUID", Info::Text(or_none(uuid))));
-    for (key, values) in [("bus address", &instance.disk_slots), ("serial", &instance.disk_serials)]
-    {
-        let value = item(values.as_deref().unwrap_or_default(), index);
-        rows.extend(value.map(|value| (key, Info::text(value))));
+    rows.push(("name", Info::Text(or_none(disk.request.name.as_ref()))));
+    rows.push(("UUID", Info::Text(or_none(disk.uuid))));
+    for (key, value) in [("bus address", &disk.slot), ("serial", &disk.serial)] {
+        rows.extend(value.as_ref().map(|value| (key, Info::text(value))));
     }
+    let options = disk.request.options().into_iter().filter(|(key, _)| *key != "name");
+    rows.extend(options.map(|(key, value)| (key, Info::Text(value))));
     rows.extend(children.map(|children| ("child devices", children)));
     Info::map(rows)
 }

@@ -1,7 +1,7 @@
 //! The `gantry instance info` command.
 
 use futures_util::StreamExt;
-use gantry_client::{Client, ClientError, View as _};
+use gantry_client::{Client, ClientError};
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::full_names::reword_unknown_instance;
@@ -10,23 +10,34 @@ use gantry_framework::options::{IgnoredPriorityArgs, RomanArgs};
 use gantry_framework::output::info::Info;
 use gantry_framework::output::json::table_document;
 use gantry_framework::output::time::format_time;
-use gantry_framework::output::values::{effective_parameters, or_none};
+use gantry_framework::output::values::{effective_parameters, or_none, to_parameters};
 use gantry_model::config::AdminState;
-use gantry_model::config::firewall::RuleSetList;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::{LocalActionKind, LocalActionOutcome};
+use gantry_model::messages::{
+    GuestEvent, InstanceDetails, LastLocalAction, LocalActionKind, LocalActionOutcome, NicDetails,
+    NodeInGroup, ObservedInstance, os_label,
+};
 use gantry_model::names::NodeName;
+use gantry_model::params::ParamRef;
 use gantry_model::query::{InstanceStatus, Resource};
-use gantry_model::transitions::TransitionCause;
 use gantry_model::units::Timestamp;
 use gantry_model::verify::format_age;
 use jiff::tz::TimeZone;
-use serde::Deserialize as _;
-use serde_json::Value;
 
-use super::details::{Configuration, GuestEvent, LastLocalAction, LiveState};
 use super::disk_info::{ReplicaStatuses, disk_info};
 use super::display::Display;
+
+/// The columns that `--json` prints.
+const CONFIGURED_FIELDS: &str = "name uuid serial_no ctime mtime admin_state settings tags pnode \
+    pnode.group pnode.group.uuid snodes snodes.group snodes.group.uuid os osparams custom_osparams \
+    network_port hypervisor hvparams custom_hvparams beparams custom_beparams nic.macs nic.uuids \
+    nic.ips nic.ip6s nic.modes nic.links nic.vlans nic.antispoof nic.firewalls nic.networks.names \
+    nic.names nic.options disk_template disk.sizes disk.modes disk.logical_ids disk.uuids \
+    disk.names machine.uuid disk.serials disk.slots nic.slots";
+
+/// Those that it adds without `--static`.
+const OBSERVED_FIELDS: &str = "status status.fault oper_state local_action events disk.problems \
+    pending_changes.details last_backup last_drill";
 
 /// Show all details of instances
 ///
@@ -55,37 +66,34 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     check_selection(ctx, &args)?;
     ctx.record_typed_names(Resource::Instance, &args.names);
     let client = ctx.client().await?;
-    let mut fields = Configuration::fields().to_vec();
-    if !args.is_static {
-        fields.extend_from_slice(LiveState::fields());
-    }
-    let table = client.query(Resource::Instance, &fields, &args.names).await;
-    let table = table.map_err(|error| reword_unknown_instance(error, &args.names, "not known"))?;
+    let reword = |error| reword_unknown_instance(error, &args.names, "not known");
     if ctx.json() {
+        let mut fields = Vec::from_iter(CONFIGURED_FIELDS.split(' '));
+        fields.extend(OBSERVED_FIELDS.split(' ').filter(|_| !args.is_static));
+        let table = client.query(Resource::Instance, &fields, &args.names).await.map_err(reword)?;
         ctx.set_document(table_document(&table));
         return Ok(());
     }
-    if table.rows.is_empty() {
+    let mut instances = client.get_instances(&args.names).await.map_err(reword)?;
+    if instances.is_empty() {
         ctx.print_line("No instances.")?;
         return Err(silent_error());
     }
-    let zone = (ctx.io.time_zone)();
-    let instances = Configuration::from_table(&table)?;
-    let states = if args.is_static { Vec::new() } else { LiveState::from_table(&table)? };
-    let mut queries = Vec::new();
-    for (index, instance) in instances.iter().enumerate() {
-        queries.push(query_addresses(
-            client.clone(),
-            uuid_if_agent_enabled(instance, states.get(index)),
-        ));
+    for instance in instances.iter_mut().filter(|_| args.is_static) {
+        instance.observed = ObservedInstance::default();
+        instance.disks.iter_mut().for_each(|disk| disk.problem = None);
     }
+    let queries: Vec<_> = instances
+        .iter()
+        .map(|instance| query_addresses(client.clone(), uuid_if_agent_enabled(instance)))
+        .collect();
     let answers: Vec<_> =
         futures_util::stream::iter(queries).buffered(CONCURRENT_AGENT_QUERIES).collect().await;
-    let replicas = ReplicaStatuses::query(ctx, &instances, &states).await?;
-    let now = (ctx.io.now)();
+    let replicas = ReplicaStatuses::query(ctx, &instances).await?;
+    let (now, zone) = ((ctx.io.now)(), (ctx.io.time_zone)());
     let mut trees = Vec::new();
-    for (index, (instance, addresses)) in instances.iter().zip(answers).enumerate() {
-        trees.push(instance_info(instance, states.get(index), &replicas, addresses, now, &zone));
+    for (instance, addresses) in instances.iter().zip(answers) {
+        trees.push(instance_info(instance, args.is_static, &replicas, addresses, now, &zone));
     }
     ctx.print(&args.roman.apply(Info::List(trees)).to_text())
 }
@@ -94,20 +102,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 const CONCURRENT_AGENT_QUERIES: usize = 64;
 
 /// Returns the instance's UUID if it is running and has a guest agent channel.
-fn uuid_if_agent_enabled(
-    instance: &Configuration,
-    live: Option<&LiveState>,
-) -> Option<InstanceUuid> {
+fn uuid_if_agent_enabled(instance: &InstanceDetails) -> Option<InstanceUuid> {
     let has_agent = is_enabled(instance, "use_guest_agent");
-    (has_agent && is_running(live)).then_some(instance.uuid)
+    (has_agent && instance.observed.is_running == Some(true)).then_some(instance.uuid)
 }
 
-fn is_enabled(instance: &Configuration, hypervisor_parameter: &str) -> bool {
-    instance.hvparams.get(hypervisor_parameter) == Some(&Value::Bool(true))
-}
-
-pub(super) fn is_running(live: Option<&LiveState>) -> bool {
-    live.is_some_and(|live| live.runs == Some(true))
+fn is_enabled(instance: &InstanceDetails, hypervisor_parameter: &str) -> bool {
+    instance
+        .hvparams
+        .iter()
+        .any(|parameter| parameter == (hypervisor_parameter, ParamRef::Flag(true)))
 }
 
 /// Asks the guest agent for the guest's addresses. Returns `None` if `instance` is `None`.
@@ -143,61 +147,67 @@ fn silent_error() -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Declined)
 }
 
-fn backup_entries(live: &LiveState, now: Timestamp, zone: &TimeZone) -> Vec<(&'static str, Info)> {
+fn backup_entries(
+    live: &ObservedInstance,
+    now: Timestamp,
+    zone: &TimeZone,
+) -> Vec<(&'static str, Info)> {
     let describe =
         |at| Info::text(format!("{} ({} ago)", format_time(at, zone), format_age(at, now)));
     let times = [("Last good backup", live.last_backup), ("Last passed drill", live.last_drill)];
     times.into_iter().filter_map(|(title, at)| Some((title, describe(at?)))).collect()
 }
 
-/// Builds the output for one instance. `live` is `None` with `--static`.
+/// Builds the output for one instance.
 fn instance_info(
-    instance: &Configuration,
-    live: Option<&LiveState>,
+    instance: &InstanceDetails,
+    is_static: bool,
     replicas: &ReplicaStatuses,
     addresses: Option<String>,
     now: Timestamp,
     zone: &TimeZone,
 ) -> Info {
+    let live = &instance.observed;
+    let hvparams = to_parameters(&instance.hvparams);
+    let osparams = to_parameters(&instance.osparams);
     let mut entries = vec![
         ("Instance name", Info::text(&instance.name)),
         ("UUID", Info::text(instance.uuid)),
-        ("Serial number", Info::text(instance.serial_no)),
+        ("Serial number", Info::text(instance.serial)),
         ("Creation time", Info::time(instance.ctime, zone)),
         ("Modification time", Info::time(instance.mtime, zone)),
-        ("State", Info::text(describe_state(instance.admin_state, live))),
+        ("State", Info::text(describe_state(instance.admin_state, (!is_static).then_some(live)))),
     ];
     if !instance.tags.is_empty() {
         entries.push(("Tags", Info::words(&instance.tags)));
     }
-    if let Some(action) = live.and_then(|live| live.local_action.as_ref()) {
+    if let Some(action) = &live.local_action {
         entries.push(("Done without the master", Info::text(describe_local_action(action, zone))));
     }
-    entries.extend(live.into_iter().flat_map(|live| backup_entries(live, now, zone)));
-    if !instance.settings.is_empty() {
-        let settings = instance.settings.iter().map(|(name, text)| {
+    entries.extend(backup_entries(live, now, zone));
+    let settings = instance.settings.rows();
+    if !settings.is_empty() {
+        let settings = settings.iter().map(|(name, text)| {
             let lines: Vec<Info> = text.lines().map(Info::text).collect();
-            (name.as_str(), if lines.len() > 1 { Info::List(lines) } else { Info::text(text) })
+            (*name, if lines.len() > 1 { Info::List(lines) } else { Info::text(text) })
         });
         entries.push(("Settings", Info::map(settings.collect())));
     }
-    let pending = live.and_then(|live| live.pending_changes.as_deref()).unwrap_or_default();
-    if !pending.is_empty() {
-        let lines = pending.iter().map(Info::text).collect();
+    if !live.pending_changes.is_empty() {
+        let lines = live.pending_changes.iter().map(Info::text).collect();
         entries.push(("Changes at the next restart", Info::List(lines)));
     }
-    let events = live.and_then(|live| live.events.as_deref()).unwrap_or_default();
-    if !events.is_empty() {
-        let lines = events.iter().map(|event| event_line(event, zone)).collect();
+    if !live.events.is_empty() {
+        let lines = live.events.iter().map(|event| event_line(event, zone)).collect();
         entries.push(("Events", Info::List(lines)));
     }
     entries.extend([
         ("Nodes", nodes_info(instance)),
-        ("Operating system", Info::text(instance.os.as_deref().unwrap_or_default())),
         (
-            "Operating system parameters",
-            effective_parameters(&instance.osparams, &instance.custom_osparams),
+            "Operating system",
+            Info::text(os_label(&instance.os, &instance.osparams).unwrap_or_default()),
         ),
+        ("Operating system parameters", effective_parameters(&osparams, &osparams)),
         ("Allocated network port", Info::text(or_none(instance.network_port))),
         ("Hypervisor", Info::text(instance.hypervisor.as_str())),
     ]);
@@ -207,30 +217,32 @@ fn instance_info(
     if let Some(console) = describe_console(instance) {
         entries.push(("console connection", Info::text(console)));
     }
-    let nics = (0..instance.nic_macs.len()).map(|index| nic_info(instance, index)).collect();
+    let nics = instance.nics.iter().enumerate().map(nic_info).collect();
     entries.extend([
-        ("Hypervisor parameters", hypervisor_parameters(instance)),
+        (
+            "Hypervisor parameters",
+            effective_parameters(&hvparams, &to_parameters(&instance.own_hvparams)),
+        ),
         ("Back-end parameters", backend_parameters(instance)),
         ("NICs", Info::List(nics)),
     ]);
     if let Some(addresses) = addresses {
         entries.push(("Addresses in the guest", Info::text(addresses)));
     }
-    let disks = (0..instance.disk_sizes.len())
-        .map(|index| disk_info(instance, live, replicas, index))
-        .collect();
+    let disks =
+        (0..instance.disks.len()).map(|index| disk_info(instance, replicas, index)).collect();
     entries.push(("Disk template", Info::text(instance.disk_template)));
     entries.push(("Disks", Info::List(disks)));
-    for (title, medium) in super::cdrom::drives(&instance.hvparams) {
+    for (title, medium) in super::cdrom::drives(&hvparams) {
         entries.push((title, Info::text(medium)));
     }
     Info::map(entries)
 }
 
-fn describe_state(admin_state: AdminState, live: Option<&LiveState>) -> String {
+fn describe_state(admin_state: AdminState, live: Option<&ObservedInstance>) -> String {
     let configured = format!("configured to be {}", admin_state.as_str());
     let Some(live) = live else { return configured };
-    let actual = match (live.runs, live.status) {
+    let actual = match (live.is_running, live.status) {
         (Some(true), _) => "up",
         (Some(false), Some(InstanceStatus::UserDown)) => "user down",
         (Some(false), Some(InstanceStatus::AdminOffline)) => "offline",
@@ -240,7 +252,7 @@ fn describe_state(admin_state: AdminState, live: Option<&LiveState>) -> String {
     let reason = match (&live.fault, live.status) {
         (Some(fault), _) => format!(" ({fault})"),
         // The node has not reported, and the status explains why.
-        (None, Some(status)) if live.runs.is_none() => format!(" ({status})"),
+        (None, Some(status)) if live.is_running.is_none() => format!(" ({status})"),
         (None, _) => String::new(),
     };
     format!("{configured}, actual state is {actual}{reason}")
@@ -250,7 +262,7 @@ fn describe_state(admin_state: AdminState, live: Option<&LiveState>) -> String {
 fn describe_local_action(action: &LastLocalAction, zone: &TimeZone) -> String {
     let LastLocalAction { node, epoch, run_epoch, .. } = action;
     let at = format_time(action.at, zone);
-    let (kind, done) = match action.kind {
+    let (kind, done) = match action.action {
         LocalActionKind::Start => ("start", "started"),
         LocalActionKind::Stop => ("stop", "stopped"),
     };
@@ -268,88 +280,59 @@ fn describe_local_action(action: &LastLocalAction, zone: &TimeZone) -> String {
 
 fn event_line(event: &GuestEvent, zone: &TimeZone) -> Info {
     let node = event.node.as_ref().map_or("a node that was removed", NodeName::as_str);
-    let description = match TransitionCause::deserialize(&event.cause) {
-        Ok(cause) => describe_guest_event(cause, event.signal, node),
-        Err(_) => format!("{} on {node}", event.cause),
-    };
+    let description = describe_guest_event(event.event, event.signal, node);
     Info::text(format!("{} {description}", format_time(event.at, zone)))
 }
 
 /// Describes how to reach the instance's console, if it has one.
-fn describe_console(instance: &Configuration) -> Option<String> {
-    let Configuration { name, primary, hvparams, network_port, .. } = instance;
-    if let Some(display) = Display::from_config(name, primary, hvparams, *network_port) {
+fn describe_console(instance: &InstanceDetails) -> Option<String> {
+    let InstanceDetails { name, primary, hvparams, network_port, .. } = instance;
+    let hvparams = to_parameters(hvparams);
+    if let Some(display) = Display::from_config(name, &primary.name, &hvparams, *network_port) {
         return Some(display.describe());
     }
     is_enabled(instance, "serial_console")
         .then(|| format!("serial, with `gnt-instance console {name}`"))
 }
 
-fn nodes_info(instance: &Configuration) -> Info {
-    let groups = instance.secondary_groups.iter().zip(&instance.secondary_group_uuids);
-    let secondaries: Vec<String> = instance
-        .secondaries
-        .iter()
-        .zip(groups)
-        .map(|(name, (group, uuid))| format!("{name} (group {group}, group UUID {uuid})"))
-        .collect();
-    let group = format!("{} (UUID {})", instance.primary_group, instance.primary_group_uuid);
+fn nodes_info(instance: &InstanceDetails) -> Info {
+    let secondary = instance.secondary.as_ref().map(|NodeInGroup { name, group, group_uuid }| {
+        format!("{name} (group {group}, group UUID {group_uuid})")
+    });
+    let primary = &instance.primary;
+    let group = format!("{} (UUID {})", primary.group, primary.group_uuid);
     Info::List(vec![
-        Info::map(vec![("primary", Info::text(&instance.primary)), ("group", Info::text(group))]),
-        Info::map(vec![("secondaries", Info::text(secondaries.join(", ")))]),
+        Info::map(vec![("primary", Info::text(&primary.name)), ("group", Info::text(group))]),
+        Info::map(vec![("secondaries", Info::text(secondary.unwrap_or_default()))]),
     ])
 }
 
-/// Returns the hypervisor parameters that can be set per instance.
-fn hypervisor_parameters(instance: &Configuration) -> Info {
-    let mut parameters = instance.hvparams.clone();
-    parameters.retain(|name, _| !CLUSTER_ONLY_PARAMETERS.contains(&name.as_str()));
-    effective_parameters(&parameters, &instance.custom_hvparams)
-}
-
-/// Hypervisor parameters that only exist at cluster level. As in Ganeti, instances omit them.
-const CLUSTER_ONLY_PARAMETERS: [&str; 3] =
-    ["migration_bandwidth", "migration_mode", "migration_port"];
-
 /// Returns all backend parameters, plus `memory`, which Ganeti shows as an alias of `maxmem`.
-fn backend_parameters(instance: &Configuration) -> Info {
-    let mut parameters = instance.beparams.clone();
-    if let Some(memory) = instance.beparams.get("maxmem") {
-        parameters.insert("memory".to_owned(), memory.clone());
-    }
-    effective_parameters(&parameters, &instance.custom_beparams)
+fn backend_parameters(instance: &InstanceDetails) -> Info {
+    let mut parameters = to_parameters(&instance.beparams);
+    parameters.insert("memory".to_owned(), instance.beparams.maxmem.into());
+    effective_parameters(&parameters, &to_parameters(&instance.own_beparams))
 }
 
-/// Returns the item at `index` if it exists and is set.
-pub(super) fn item<T>(list: &[Option<T>], index: usize) -> Option<&T> {
-    list.get(index)?.as_ref()
-}
-
-fn nic_info(instance: &Configuration, index: usize) -> Info {
+fn nic_info((index, nic): (usize, &NicDetails)) -> Info {
     let title = format!("nic/{index}");
-    let networks = instance.nic_networks.as_deref().unwrap_or_default();
     let mut rows = vec![
         (title.as_str(), String::new()),
-        ("MAC", or_none(instance.nic_macs.get(index))),
-        ("IP", or_none(item(&instance.nic_ips, index))),
-        ("mode", or_none(instance.nic_modes.get(index))),
-        ("link", or_none(instance.nic_links.get(index))),
-        ("vlan", or_none(instance.nic_vlans.get(index))),
-        ("network", or_none(item(networks, index))),
-        ("UUID", or_none(instance.nic_uuids.get(index))),
-        ("name", or_none(item(&instance.nic_names, index))),
+        ("MAC", nic.config.mac.to_string()),
+        ("IP", or_none(nic.config.ip)),
+        ("mode", nic.params.mode.to_string()),
+        ("link", nic.params.link.clone()),
+        ("vlan", nic.params.vlan.clone()),
+        ("network", or_none(nic.network.as_ref())),
+        ("UUID", nic.config.uuid.to_string()),
+        ("name", or_none(nic.config.name.as_ref())),
     ];
-    if let Some(slot) = item(instance.nic_slots.as_deref().unwrap_or_default(), index) {
-        rows.push(("bus address", slot.clone()));
-    }
-    if let Some(ip6) = item(&instance.nic_ip6s, index) {
-        rows.insert(3, ("IPv6", ip6.to_string()));
-    }
-    if let Some(Some(antispoof)) = instance.nic_antispoof.get(index) {
-        rows.push(("antispoof", antispoof.to_string()));
-    }
-    if let Some(names) = instance.nic_firewalls.get(index).filter(|names| !names.is_empty()) {
-        rows.push(("firewall", RuleSetList(names.clone()).to_string()));
+    rows.extend(nic.slot.clone().map(|slot| ("bus address", slot)));
+    for (key, value) in nic.to_request().extra_options() {
+        match key {
+            "ip6" => rows.insert(3, ("IPv6", value)),
+            _ => rows.push((key, value)),
+        }
     }
     Info::Map(rows.into_iter().map(|(key, text)| (key.to_owned(), Info::Text(text))).collect())
 }
@@ -360,13 +343,15 @@ mod tests {
 
     #[test]
     fn the_state_includes_the_guests_fault() {
-        let unreadable =
-            LiveState { fault: Some("process 17 runs it".into()), ..LiveState::default() };
-        let misplaced = LiveState {
+        let unreadable = ObservedInstance {
+            fault: Some("process 17 runs it".into()),
+            ..ObservedInstance::default()
+        };
+        let misplaced = ObservedInstance {
             status: Some(InstanceStatus::WrongNode),
             fault: Some("it runs on node3".into()),
-            runs: Some(false),
-            ..LiveState::default()
+            is_running: Some(false),
+            ..ObservedInstance::default()
         };
         let states =
             [unreadable, misplaced].map(|live| describe_state(AdminState::Up, Some(&live)));

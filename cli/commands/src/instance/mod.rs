@@ -9,7 +9,7 @@ mod clone;
 pub(crate) mod console;
 mod console_io;
 mod deactivate_disks;
-mod details;
+
 mod disk_info;
 mod display;
 mod failover;

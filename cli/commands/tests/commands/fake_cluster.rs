@@ -16,8 +16,8 @@ use gantry_model::jobs::plan::{
 use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeAccounts, ChangeJobPriority,
-    ChangeQueue, ConsoleChunk, ExportState, Fields, FoundTag, JobChange, Login, MasterFailover,
-    PauseWatcher, PlanJob, PriorityOutcome, PutFile, QueryAccounts, QueryActorTree,
+    ChangeQueue, ConsoleChunk, ExportState, Fields, FoundTag, GetInstances, JobChange, Login,
+    MasterFailover, PauseWatcher, PlanJob, PriorityOutcome, PutFile, QueryAccounts, QueryActorTree,
     QueryCertificates, QueryCluster, QueryEvents, QueryFields, QueryFlight, QueryHealth,
     QueryHistory, QueryJobEnds, QueryJobs, QueryLinks, QueryLogin, QueryNotifications,
     QueryProjectUsage, QueryTable, ReadConsole, RunShell, SearchTags, SubmitJobs, TestReceiver,
@@ -37,7 +37,8 @@ use serde_json::{Value, json};
 use crate::fake_diagnostics::{
     actor_tree, answer_local_request, cancel, certificates, flight_records, links, state_chunk,
 };
-use crate::fake_tables::{WEB1, cluster, instances, nodes, select, without_fields};
+use crate::fake_instances::get_instances;
+use crate::fake_tables::{WEB1, cluster, instances, nodes, select};
 use crate::fake_workflows::FakeWorkflows;
 use crate::harness::NOW;
 use crate::power::oob_result;
@@ -106,7 +107,6 @@ struct State {
     /// `Some` if the cluster is the unbalanced one in [`crate::fake_unbalanced`]. Counts the
     /// `QueryCluster` requests.
     unbalanced_queries: Option<usize>,
-    unknown_fields: &'static [&'static str],
     workflows: FakeWorkflows,
 }
 
@@ -317,11 +317,6 @@ impl FakeCluster {
         self.0.lock().unbalanced_queries = Some(0);
     }
 
-    /// Hides these node and instance fields, like an older master that does not know them.
-    pub(crate) fn hide_fields(&self, fields: &'static [&'static str]) {
-        self.0.lock().unknown_fields = fields;
-    }
-
     pub(crate) fn fill_queue(&self) {
         self.0.lock().queue_is_full = true;
     }
@@ -403,11 +398,17 @@ impl FakeCluster {
                 let from = None;
                 let request =
                     QueryTable { resource, fields, names, archived, filter, from, at: None };
-                reply::<QueryFields>(&query_table(&request, state.unknown_fields).map(|table| {
-                    Fields { fields: table.fields, unknown_fields: table.unknown_fields }
+                reply::<QueryFields>(&query_table(&request).map(|table| Fields {
+                    fields: table.fields,
+                    unknown_fields: table.unknown_fields,
                 }))
             }
-            QueryTable::WIRE_NAME => state.answer_table_query(&decode(body).expect("decodes")),
+            QueryTable::WIRE_NAME => {
+                reply::<QueryTable>(&query_table(&decode(body).expect("decodes")))
+            }
+            GetInstances::WIRE_NAME => {
+                reply::<GetInstances>(&get_instances(&decode(body).expect("decodes")))
+            }
             QueryCluster::WIRE_NAME => reply::<QueryCluster>(&Ok(cluster())),
             PauseWatcher::WIRE_NAME => pause_watcher(&decode(body).expect("decodes")),
             QueryHistory::WIRE_NAME => reply::<QueryHistory>(&Ok(Default::default())),
@@ -575,16 +576,12 @@ impl State {
         };
         reply::<QueryJobs>(&request.jobs.iter().map(query_job).collect())
     }
-
-    fn answer_table_query(&self, request: &QueryTable) -> Result<Bytes, AskError> {
-        reply::<QueryTable>(&query_table(request, self.unknown_fields))
-    }
 }
 
-fn query_table(request: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
+fn query_table(request: &QueryTable) -> Result<Table, Fault> {
     match request.resource {
-        Resource::Instance => select(&without_fields(instances(), unknown), request, "instance"),
-        Resource::Node => select(&without_fields(nodes(), unknown), request, "node"),
+        Resource::Instance => select(&instances(), request, "instance"),
+        Resource::Node => select(&nodes(), request, "node"),
         Resource::Job => {
             let value =
                 |values: Vec<Value>| values.into_iter().map(Cell::Value).collect::<Vec<Cell>>();

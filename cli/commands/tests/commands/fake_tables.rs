@@ -133,12 +133,6 @@ fn find_rows(
     names.iter().map(find).collect()
 }
 
-/// Removes the `unknown` fields from a table.
-pub(crate) fn without_fields(mut fields: Vec<Field>, unknown: &[&str]) -> Vec<Field> {
-    fields.retain(|field| !unknown.contains(&field.0));
-    fields
-}
-
 pub(crate) fn instances() -> Vec<Field> {
     let parts = [instance_state(), instance_devices(), instance_parameters(), instance_extras()];
     parts.into_iter().flatten().collect()
@@ -216,7 +210,11 @@ fn instance_devices() -> Vec<Field> {
             "disk.uuids",
             "Disk_UUIDs",
             FieldKind::Other,
-            values([json!([Uuid::from_u128(0xd0)]), json!([]), json!(["x", "y"])]),
+            values([
+                json!([Uuid::from_u128(0xd0)]),
+                json!([]),
+                json!([0xd1, 0xd2].map(Uuid::from_u128)),
+            ]),
         ),
         (
             "disk.names",
@@ -248,7 +246,7 @@ fn instance_devices() -> Vec<Field> {
         ("nic.antispoof", "NIC_antispoof", FieldKind::Other, nic_column(json!(null))),
         ("nic.firewalls", "NIC_firewalls", FieldKind::Other, nic_column(json!([]))),
         ("nic.names", "NIC_Names", FieldKind::Other, nic_column(json!(null))),
-        ("nic.uuids", "NIC_UUIDs", FieldKind::Other, values([json!(["n0"]), json!([]), json!([])])),
+        ("nic.uuids", "NIC_UUIDs", FieldKind::Other, nic_column(json!(Uuid::from_u128(0xe0)))),
         (
             "pnode.group",
             "PrimaryNodeGroup",
@@ -356,6 +354,9 @@ fn instance_extras() -> Vec<Field> {
         ("nic.networks", "NIC_networks", FieldKind::Other, nic_column(json!(null))),
         ("nic.networks.names", "NIC_networks_names", FieldKind::Other, nic_column(json!(null))),
         ("custom_nicparams", "CustomNicParameters", FieldKind::Other, nic_column(json!({}))),
+        ("start_order", "StartOrder", FieldKind::Number, vec![Cell::Unavailable; 3]),
+        ("start_delay", "StartDelay", FieldKind::Number, values([0, 0, 0].map(Value::from))),
+        ("forthcoming", "Forthcoming", FieldKind::Bool, values([false; 3].map(Value::from))),
         ("snapshots", "Snapshots", FieldKind::Other, none()),
         ("snapshot.details", "Snapshot_details", FieldKind::Other, none()),
         ("be/maxmem", "ConfigMaxMem", FieldKind::Unit, values([1536, 128, 128].map(Value::from))),

@@ -105,7 +105,6 @@ async fn info() {
         "gnt-instance info --json web2",
     ];
     let session = Session::new();
-    session.cluster.hide_fields(&["nic.networks.names"]);
     session.check("instance-info", &lines).await;
 }
 

@@ -11,6 +11,7 @@ mod error_messages;
 mod failures;
 mod fake_cluster;
 mod fake_diagnostics;
+mod fake_instances;
 mod fake_machine;
 mod fake_model;
 mod fake_tables;

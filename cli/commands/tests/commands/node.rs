@@ -18,7 +18,6 @@ async fn list_and_info() {
         "gnt-node list --json -o name,mfree",
     ];
     let session = Session::new();
-    session.cluster.hide_fields(&["sinst_list"]);
     session.check("node-list", &lines).await;
 }
 

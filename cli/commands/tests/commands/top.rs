@@ -83,7 +83,7 @@ async fn completion_uses_the_current_names_in_the_cluster() {
         "gantry complete --state-dir /nowhere -- gnt-instance startup w",
     ];
     let session = Session::new();
-    session.cluster.hide_fields(&["nic.networks", "nic.networks.names"]);
+
     session.check("complete", &lines).await;
 }
 

@@ -7,6 +7,15 @@ use crate::output::info::{Info, parameters_info};
 /// Parameters by name, as queries return them.
 pub type Parameters = Map<String, Value>;
 
+/// Converts a struct or a map of parameters, without those that are not set.
+pub fn to_parameters(parameters: &impl serde::Serialize) -> Parameters {
+    let Value::Object(mut by_name) = serde_json::json!(parameters) else {
+        return Parameters::new();
+    };
+    by_name.retain(|_, value| !value.is_null());
+    by_name
+}
+
 /// Builds a map of the `effective` parameters. Those not in `overrides` are marked as defaults.
 #[must_use]
 pub fn effective_parameters(effective: &Parameters, overrides: &Parameters) -> Info {

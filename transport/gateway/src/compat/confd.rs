@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use gantry_model::compat::VERSION;
 use gantry_model::config::COLLECTORS;
+use gantry_model::messages::DiskDetails;
 use gantry_model::query::Resource;
 use gantry_wire::hex;
 use ring::hmac;
@@ -20,7 +21,7 @@ use tokio::sync::Semaphore;
 use super::{Configuration, query_rows};
 use crate::files::WatchedFile;
 use crate::response::{ApiError, ApiResult};
-use crate::tables::{self, equals, items, text};
+use crate::tables::{self, items, text};
 use crate::{Gateway, GatewayError};
 
 const MAGIC: &[u8] = b"plj0";
@@ -277,23 +278,20 @@ impl Configuration {
 }
 
 async fn query_instance_disks(gateway: &Gateway, instance: &str) -> ApiResult<Value> {
-    let fields = "disk_template disk.uuids disk.names disk.sizes disk.modes disk.logical_ids";
-    let key = if instance.parse::<uuid::Uuid>().is_ok() { "uuid" } else { "name" };
-    let found =
-        query_rows(&gateway.client, Resource::Instance, fields, Some(equals(key, instance)))
-            .await?;
-    let row = found
-        .first()
-        .ok_or_else(|| ApiError::not_found(format!("Instance {instance} not found")))?;
-    let disk = |index: usize| {
-        json!({
-            "dev_type": row["disk_template"], "logical_id": row["disk.logical_ids"][index],
-            "iv_name": format!("disk/{index}"), "size": row["disk.sizes"][index],
-            "mode": row["disk.modes"][index],
-            "name": row["disk.names"][index], "uuid": row["disk.uuids"][index], "children": [],
-        })
+    let missing = || ApiError::not_found(format!("Instance {instance} not found"));
+    let details = match gateway.client.get_instance(instance).await.map_err(ApiError::from) {
+        Err(error) if error.status.is_client_error() => return Err(missing()),
+        details => details?,
     };
-    Ok((0..items(&row["disk.uuids"]).len()).map(disk).collect())
+    let disk = |(index, disk): (usize, &DiskDetails)| {
+        Some(json!({
+            "dev_type": details.disk_template, "iv_name": format!("disk/{index}"),
+            "logical_id": Some(&disk.logical_id).filter(|parts| !parts.is_empty()),
+            "size": disk.request.size, "mode": disk.request.mode, "name": disk.request.name,
+            "uuid": disk.uuid?, "children": [],
+        }))
+    };
+    Ok(details.disks.iter().enumerate().filter_map(disk).collect())
 }
 
 async fn build_reply(gateway: &Gateway, key: &hmac::Key, request: &ConfdRequest) -> Vec<u8> {

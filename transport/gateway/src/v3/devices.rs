@@ -3,20 +3,18 @@
 use std::sync::Arc;
 
 use gantry_api as api;
-use gantry_client::View;
 use gantry_client::views::NetworkView;
-use gantry_model::config::FirmwareDisk;
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
+use gantry_model::config::{DiskMode, NicMode};
 use gantry_model::ids::DiskUuid;
+use gantry_model::messages::{DiskDetails, InstanceDetails, NicDetails};
 use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DeviceRef, DiskValues, InstanceActivateDisks, InstanceGrowDisk,
     InstanceReplaceDisks, InstanceSetParams, IpChoice, NicRequest, OpRequest, Precondition,
     ReplaceMode,
 };
-use gantry_model::query::Resource;
 use gantry_model::units::MiB;
-use serde::Deserialize;
 use uuid::Uuid;
 
 use crate::auth::rights::Right;
@@ -26,91 +24,63 @@ use crate::v3::change::{Opcodes, one};
 use crate::v3::content::{Json, JsonList};
 use crate::v3::input::{NoBody, parse_list, parse_optional};
 
-#[derive(Deserialize)]
-pub(super) struct Disks {
-    #[serde(rename = "disk.uuids")]
-    uuids: Vec<Uuid>,
-    #[serde(rename = "disk.names")]
-    names: Vec<Option<String>>,
-    #[serde(rename = "disk.sizes")]
-    sizes: Vec<u64>,
-    #[serde(rename = "disk.modes")]
-    modes: Vec<String>,
-    #[serde(rename = "disk.problems")]
-    problems: Option<Vec<Option<String>>>,
+pub(super) fn disk_items(instance: &InstanceDetails) -> Vec<api::Disk> {
+    let item = |(index, disk): (u32, &DiskDetails)| {
+        Some(api::Disk {
+            index,
+            uuid: disk.uuid?.0,
+            name: disk.request.name.clone(),
+            size_mib: disk.request.size.0,
+            is_read_only: disk.request.mode == DiskMode::Ro,
+            is_firmware: disk.request.is_firmware(),
+            problem: disk.problem.clone(),
+        })
+    };
+    (0..).zip(&instance.disks).filter_map(item).collect()
 }
 
-impl View for Disks {
-    const RESOURCE: Resource = Resource::Instance;
+pub(super) fn interface_items(instance: &InstanceDetails) -> Vec<api::Interface> {
+    let item = |(index, nic): (u32, &NicDetails)| api::Interface {
+        index,
+        uuid: nic.config.uuid.0,
+        name: nic.config.name.clone(),
+        mac: nic.config.mac.to_string(),
+        ip: nic.config.ip.map(|ip| ip.to_string()),
+        ip6: nic.config.ip6.map(|ip| ip.to_string()),
+        network: nic.network.as_ref().map(ToString::to_string),
+        mode: match nic.params.mode {
+            NicMode::Bridged => api::LinkMode::Bridged,
+            NicMode::Routed => api::LinkMode::Routed,
+            NicMode::Openvswitch => api::LinkMode::Openvswitch,
+            NicMode::Private => api::LinkMode::Private,
+            NicMode::User => api::LinkMode::User,
+        },
+        link: Some(nic.params.link.clone()).filter(|link| !link.is_empty()),
+        vlan: Some(nic.params.vlan.clone()).filter(|vlan| !vlan.is_empty()),
+        antispoof: match nic.config.firewall.antispoof {
+            None | Some(AntiSpoof::Off) => api::AntiSpoof::Off,
+            Some(AntiSpoof::Mac) => api::AntiSpoof::Mac,
+            Some(AntiSpoof::Ip) => api::AntiSpoof::Ip,
+        },
+        rule_sets: nic.config.firewall.rule_sets.iter().map(ToString::to_string).collect(),
+    };
+    (0..).zip(&instance.nics).map(item).collect()
 }
 
-impl Disks {
-    pub(super) fn to_items(&self) -> Vec<api::Disk> {
-        let disks = self.uuids.iter().enumerate().map(|(index, uuid)| api::Disk {
-            index: index as u32,
-            uuid: *uuid,
-            name: self.names[index].clone(),
-            size_mib: self.sizes[index],
-            is_read_only: self.modes[index] == "ro",
-            is_firmware: FirmwareDisk::from_name(self.names[index].as_deref()).is_some(),
-            problem: self.problems.as_ref().and_then(|problems| problems[index].clone()),
-        });
-        disks.collect()
-    }
+/// Returns the disk that the path names.
+async fn find_disk(call: &Call) -> ApiResult<api::Disk> {
+    let disks = disk_items(&call.client.get_instance(call.key()).await?);
+    find_device(call, "disk", disks, |disk| (disk.uuid, &disk.name))
 }
 
-#[derive(Deserialize)]
-pub(super) struct Interfaces {
-    #[serde(rename = "nic.uuids")]
-    uuids: Vec<Uuid>,
-    #[serde(rename = "nic.names")]
-    names: Vec<Option<String>>,
-    #[serde(rename = "nic.macs")]
-    macs: Vec<String>,
-    #[serde(rename = "nic.ips")]
-    ips: Vec<Option<String>>,
-    #[serde(rename = "nic.ip6s")]
-    ip6s: Vec<Option<String>>,
-    #[serde(rename = "nic.networks.names")]
-    networks: Vec<Option<String>>,
-    #[serde(rename = "nic.modes")]
-    modes: Vec<api::LinkMode>,
-    #[serde(rename = "nic.links")]
-    links: Vec<Option<String>>,
-    #[serde(rename = "nic.vlans")]
-    vlans: Vec<Option<String>>,
-    #[serde(rename = "nic.antispoof")]
-    antispoof: Vec<Option<api::AntiSpoof>>,
-    #[serde(rename = "nic.firewalls")]
-    rule_sets: Vec<Vec<String>>,
-}
-
-impl View for Interfaces {
-    const RESOURCE: Resource = Resource::Instance;
-}
-
-impl Interfaces {
-    pub(super) fn to_items(&self) -> Vec<api::Interface> {
-        let interfaces = self.uuids.iter().enumerate().map(|(index, uuid)| api::Interface {
-            index: index as u32,
-            uuid: *uuid,
-            name: self.names[index].clone(),
-            mac: self.macs[index].clone(),
-            ip: self.ips[index].clone(),
-            ip6: self.ip6s[index].clone(),
-            network: self.networks[index].clone(),
-            mode: self.modes[index],
-            link: self.links[index].clone().filter(|link| !link.is_empty()),
-            vlan: self.vlans[index].clone().filter(|vlan| !vlan.is_empty()),
-            antispoof: self.antispoof[index].unwrap_or(api::AntiSpoof::Off),
-            rule_sets: self.rule_sets[index].clone(),
-        });
-        interfaces.collect()
-    }
+/// Returns the interface that the path names.
+async fn find_interface(call: &Call) -> ApiResult<api::Interface> {
+    let interfaces = interface_items(&call.client.get_instance(call.key()).await?);
+    find_device(call, "interface", interfaces, |interface| (interface.uuid, &interface.name))
 }
 
 pub(crate) async fn list_disks(call: Call) -> ApiResult<JsonList<api::Disk>> {
-    Ok(Json::list(&call, call.client.get::<Disks>(call.key()).await?.to_items()))
+    Ok(Json::list(&call, disk_items(&call.client.get_instance(call.key()).await?)))
 }
 
 pub(crate) async fn add_disk(call: Arc<Call>, new: api::NewDisk) -> Opcodes {
@@ -126,24 +96,22 @@ pub(crate) async fn add_disk(call: Arc<Call>, new: api::NewDisk) -> Opcodes {
 }
 
 pub(crate) async fn grow_disk(call: Arc<Call>, patch: api::DiskPatch) -> Opcodes {
-    let disks: Disks = call.client.get(call.key()).await?;
-    let index = find_device(&call, "disk", &disks.uuids, &disks.names)?;
-    let op = InstanceGrowDisk::new(call.instance_name()?, index as u32, MiB(patch.size_mib.into()));
+    let disk = find_disk(&call).await?;
+    let op = InstanceGrowDisk::new(call.instance_name()?, disk.index, MiB(patch.size_mib.into()));
     let mut request = OpRequest::from(InstanceGrowDisk { absolute: true, ..op });
     // The opcode takes an index, which an earlier job may give to another disk.
     request.common.expected.push(Precondition::Disk {
         instance: call.instance_name()?,
-        index: index as u32,
-        uuid: DiskUuid(disks.uuids[index]),
+        index: disk.index,
+        uuid: DiskUuid(disk.uuid),
     });
     one(request)
 }
 
 /// The job names the disk by its UUID, because an earlier job may give its index to another disk.
 pub(crate) async fn delete_disk(call: Arc<Call>, _: NoBody) -> Opcodes {
-    let disks: Disks = call.client.get(call.key()).await?;
-    let index = find_device(&call, "disk", &disks.uuids, &disks.names)?;
-    let device = DeviceRef::Name(disks.uuids[index].to_string());
+    let disk = find_disk(&call).await?;
+    let device = DeviceRef::Name(disk.uuid.to_string());
     change_disk(
         &call,
         DeviceChange { action: DeviceAction::Remove, device, values: DiskValues::default() },
@@ -176,7 +144,7 @@ pub(crate) async fn replace_disks(call: Arc<Call>, request: api::DiskReplacement
 }
 
 pub(crate) async fn list_interfaces(call: Call) -> ApiResult<JsonList<api::Interface>> {
-    Ok(Json::list(&call, call.client.get::<Interfaces>(call.key()).await?.to_items()))
+    Ok(Json::list(&call, interface_items(&call.client.get_instance(call.key()).await?)))
 }
 
 pub(crate) async fn add_interface(call: Arc<Call>, new: api::NewInterface) -> Opcodes {
@@ -185,19 +153,17 @@ pub(crate) async fn add_interface(call: Arc<Call>, new: api::NewInterface) -> Op
 }
 
 pub(crate) async fn update_interface(call: Arc<Call>, mut patch: api::NewInterface) -> Opcodes {
-    let nics: Interfaces = call.client.get(call.key()).await?;
-    let index = find_device(&call, "interface", &nics.uuids, &nics.names)?;
+    let nic = find_interface(&call).await?;
     // An interface that stays in its network keeps its address.
-    patch.network = patch.network.filter(|name| Some(name) != nics.networks[index].as_ref());
-    let device = DeviceRef::Name(nics.uuids[index].to_string());
+    patch.network = patch.network.filter(|name| Some(name) != nic.network.as_ref());
+    let device = DeviceRef::Name(nic.uuid.to_string());
     let values = nic_request(&call, "", patch).await?;
     change_nic(&call, DeviceChange { action: DeviceAction::Modify, device, values })
 }
 
 pub(crate) async fn delete_interface(call: Arc<Call>, _: NoBody) -> Opcodes {
-    let nics: Interfaces = call.client.get(call.key()).await?;
-    let index = find_device(&call, "interface", &nics.uuids, &nics.names)?;
-    let device = DeviceRef::Name(nics.uuids[index].to_string());
+    let nic = find_interface(&call).await?;
+    let device = DeviceRef::Name(nic.uuid.to_string());
     change_nic(
         &call,
         DeviceChange { action: DeviceAction::Remove, device, values: NicRequest::default() },
@@ -208,21 +174,20 @@ fn change_nic(call: &Call, change: DeviceChange<NicRequest>) -> Opcodes {
     one(InstanceSetParams { nics: vec![change], ..InstanceSetParams::new(call.instance_name()?) })
 }
 
-/// Returns the index of the device in the path parameter `kind`.
-fn find_device(
+/// Returns the device whose index, UUID or name is in the path parameter `kind`.
+fn find_device<T>(
     call: &Call,
     kind: &str,
-    uuids: &[Uuid],
-    names: &[Option<String>],
-) -> ApiResult<usize> {
+    mut devices: Vec<T>,
+    ids: fn(&T) -> (Uuid, &Option<String>),
+) -> ApiResult<T> {
     let key: String = call.parameter(kind)?;
-    let by_index = key.parse().ok().filter(|index| *index < uuids.len());
-    let by_uuid = uuids.iter().position(|uuid| uuid.to_string() == key);
-    let by_name = names.iter().position(|name| name.as_ref() == Some(&key));
-    by_index
-        .or(by_uuid)
-        .or(by_name)
-        .ok_or_else(|| ApiError::not_found(format!("the instance has no {kind} {key:?}")))
+    let by_index = key.parse().ok().filter(|index| *index < devices.len());
+    let by_uuid = devices.iter().position(|device| ids(device).0.to_string() == key);
+    let by_name = devices.iter().position(|device| ids(device).1.as_ref() == Some(&key));
+    let index = by_index.or(by_uuid).or(by_name);
+    let missing = || ApiError::not_found(format!("the instance has no {kind} {key:?}"));
+    Ok(devices.swap_remove(index.ok_or_else(missing)?))
 }
 
 /// Converts the interface at `pointer`, and fills in the defaults of its network.

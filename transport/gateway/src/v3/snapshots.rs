@@ -3,11 +3,8 @@
 use std::sync::Arc;
 
 use gantry_api as api;
-use gantry_client::View;
 use gantry_model::config::{Snapshot, SnapshotState};
 use gantry_model::opcodes::{InstanceRemoveSnapshot, InstanceRevertSnapshot, InstanceTakeSnapshot};
-use gantry_model::query::Resource;
-use serde::Deserialize;
 
 use crate::call::Call;
 use crate::response::ApiResult;
@@ -16,35 +13,23 @@ use crate::v3::content::{Json, JsonList};
 use crate::v3::input::NoBody;
 use crate::v3::views;
 
-#[derive(Deserialize)]
-pub(super) struct Snapshots {
-    #[serde(rename = "snapshot.details")]
-    details: Vec<Snapshot>,
-}
-
-impl View for Snapshots {
-    const RESOURCE: Resource = Resource::Instance;
-}
-
-impl Snapshots {
-    pub(super) fn to_items(&self) -> Vec<api::Snapshot> {
-        let snapshots = self.details.iter().map(|snapshot| api::Snapshot {
-            name: snapshot.name.clone(),
-            created: views::time(snapshot.ctime),
-            state: match snapshot.state {
-                SnapshotState::Incomplete => api::SnapshotState::Incomplete,
-                SnapshotState::Ready => api::SnapshotState::Ready,
-                SnapshotState::Reverting => api::SnapshotState::Reverting,
-            },
-            consistency: snapshot.capture.map(views::consistency),
-            is_scheduled: snapshot.is_scheduled,
-        });
-        snapshots.collect()
-    }
+pub(super) fn snapshot_items(snapshots: &[Snapshot]) -> Vec<api::Snapshot> {
+    let snapshots = snapshots.iter().map(|snapshot| api::Snapshot {
+        name: snapshot.name.clone(),
+        created: views::time(snapshot.ctime),
+        state: match snapshot.state {
+            SnapshotState::Incomplete => api::SnapshotState::Incomplete,
+            SnapshotState::Ready => api::SnapshotState::Ready,
+            SnapshotState::Reverting => api::SnapshotState::Reverting,
+        },
+        consistency: snapshot.capture.map(views::consistency),
+        is_scheduled: snapshot.is_scheduled,
+    });
+    snapshots.collect()
 }
 
 pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Snapshot>> {
-    Ok(Json::list(&call, call.client.get::<Snapshots>(call.key()).await?.to_items()))
+    Ok(Json::list(&call, snapshot_items(&call.client.get_instance(call.key()).await?.snapshots)))
 }
 
 pub(crate) async fn create(call: Arc<Call>, new: api::NewSnapshot) -> Opcodes {

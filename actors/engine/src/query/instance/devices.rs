@@ -23,14 +23,14 @@ fn logical_id(disk: &Disk) -> Value {
 }
 
 /// Returns the effective parameters of a NIC on the instance's primary node.
-fn nicparams(state: &ClusterState, instance: &Instance, nic: &Nic) -> NicParams {
+pub(super) fn nicparams(state: &ClusterState, instance: &Instance, nic: &Nic) -> NicParams {
     match state.defaults_on(instance.primary) {
         Some(defaults) => defaults.nic_parameters(nic),
         None => nic.nicparams.apply_to(&NicParams::default()),
     }
 }
 
-fn network_name(state: &ClusterState, nic: &Nic) -> Option<NetworkName> {
+pub(super) fn network_name(state: &ClusterState, nic: &Nic) -> Option<NetworkName> {
     state.networks.get(&nic.network?).map(|network| network.name.clone())
 }
 

@@ -8,17 +8,19 @@ use gantry_model::query::{Cell, FieldKind};
 use super::super::column::{Column, column, list, text};
 use crate::state::ClusterState;
 
+/// The instance's machine, if its hypervisor uses one.
+pub(super) fn machine(state: &ClusterState, instance: &Instance) -> Option<Machine> {
+    let cluster =
+        state.cluster.as_ref().filter(|_| instance.hypervisor() == HypervisorKind::Kvm)?;
+    Some(instance.placed_machine(&cluster.hvparams_of(instance)))
+}
+
 fn with_machine(
     state: &ClusterState,
     instance: &Instance,
     value: impl FnOnce(Machine) -> Cell,
 ) -> Cell {
-    match &state.cluster {
-        Some(cluster) if instance.hypervisor() == HypervisorKind::Kvm => {
-            value(instance.placed_machine(&cluster.hvparams_of(instance)))
-        }
-        _ => Cell::Unavailable,
-    }
+    machine(state, instance).map_or(Cell::Unavailable, value)
 }
 
 /// Lists one value for each disk. Firmware disks have none, because the guest does not see them.

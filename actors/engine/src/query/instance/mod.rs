@@ -5,6 +5,7 @@
 //! another way. The parameters of hypervisors that are not implemented yet have columns without
 //! values, as in a Ganeti cluster on which those hypervisors are not enabled.
 
+mod details;
 mod devices;
 mod health;
 mod machine;
@@ -23,6 +24,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::query::{InstanceStatus, TableCursor, unique_nice_key};
 
+pub use self::details::{get_instances, instance_details};
 pub use self::health::disconnected_instances;
 pub use self::status::console_info;
 use super::column::{Columns, LiveData, Names};
@@ -57,21 +59,19 @@ pub(super) const COLUMNS: Columns<Instance> = Columns {
     ],
 };
 
+/// Calls `read` with the reports of the nodes, which are all that an instance's status depends on.
+fn with_live_data<T>(observed: &ObservedState, read: impl FnOnce(LiveData<'_>) -> T) -> T {
+    let (jobs, instances_by_node) = (&BTreeMap::new(), &InstancesByNode::default());
+    read(LiveData { observed, jobs, archived: &[], locks: &[], cluster: None, instances_by_node })
+}
+
 /// Returns the instances that should be running but that their nodes report as down.
 #[must_use]
 pub fn down_instances(state: &ClusterState, observed: &ObservedState) -> BTreeSet<InstanceUuid> {
-    let jobs = BTreeMap::new();
-    let by_node = InstancesByNode::default();
-    let live = LiveData {
-        observed,
-        jobs: &jobs,
-        archived: &[],
-        locks: &[],
-        cluster: None,
-        instances_by_node: &by_node,
-    };
-    let is_down = |instance: &&Arc<Instance>| status::is_down(state, live, instance);
-    state.instances.values().filter(is_down).map(|instance| instance.uuid).collect()
+    with_live_data(observed, |live| {
+        let is_down = |instance: &&Arc<Instance>| status::is_down(state, live, instance);
+        state.instances.values().filter(is_down).map(|instance| instance.uuid).collect()
+    })
 }
 
 /// Returns the status that lists show for an instance, or `None` if it is unknown.
@@ -81,17 +81,7 @@ pub fn instance_status(
     observed: &ObservedState,
     instance: &Instance,
 ) -> Option<InstanceStatus> {
-    let jobs = BTreeMap::new();
-    let by_node = InstancesByNode::default();
-    let live = LiveData {
-        observed,
-        jobs: &jobs,
-        archived: &[],
-        locks: &[],
-        cluster: None,
-        instances_by_node: &by_node,
-    };
-    status::status(state, live, instance)
+    with_live_data(observed, |live| status::status(state, live, instance))
 }
 
 /// The problems that nodes report for an instance. Queries show the same information.
@@ -114,26 +104,18 @@ pub fn instance_problems<'a>(
     observed: &'a ObservedState,
     instance: &'a Instance,
 ) -> InstanceProblems<'a> {
-    let jobs = BTreeMap::new();
-    let by_node = InstancesByNode::default();
-    let live = LiveData {
-        observed,
-        jobs: &jobs,
-        archived: &[],
-        locks: &[],
-        cluster: None,
-        instances_by_node: &by_node,
-    };
     let status = if observed.awaits_first_report(instance.primary) {
         None
     } else {
-        status::status(state, live, instance)
+        instance_status(state, observed, instance)
     };
     let troubles = health::disk_problems(state, observed, instance).into_iter().flatten();
     InstanceProblems {
         is_down: status == Some(InstanceStatus::ErrorDown),
         is_unexpectedly_up: status == Some(InstanceStatus::ErrorUp),
-        wrong_nodes: status::wrong_nodes(state, live, instance).collect(),
+        wrong_nodes: with_live_data(observed, |live| {
+            status::wrong_nodes(state, live, instance).collect()
+        }),
         disk_problems: troubles.filter_map(|(disk, trouble)| Some((disk, trouble?))).collect(),
     }
 }

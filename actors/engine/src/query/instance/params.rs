@@ -33,7 +33,7 @@ fn object_cell<'a>(values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)
 }
 
 /// Removes the parameters that only exist at cluster level, as in Ganeti.
-fn without_cluster_only<'a>(
+pub(super) fn without_cluster_only<'a>(
     values: Vec<(&'static str, ParamRef<'a>)>,
 ) -> Vec<(&'static str, ParamRef<'a>)> {
     values.into_iter().filter(|(name, _)| !CLUSTER_ONLY_PARAMS.contains(name)).collect()

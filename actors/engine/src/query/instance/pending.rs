@@ -12,7 +12,7 @@ use crate::state::ClusterState;
 
 /// Returns the pending changes, or the cell to show if they are unknown. A stopped instance has
 /// none, so that a filter for them does not select it.
-fn pending_changes(
+pub(super) fn pending_changes(
     state: &ClusterState,
     live: LiveData<'_>,
     instance: &Instance,

@@ -3,7 +3,7 @@
 use gantry_model::config::drills::is_drill_copy;
 use gantry_model::config::{AdminState, Instance, Node, NodeGroup};
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::{LocalAction, LocalActionKind};
+use gantry_model::messages::{GuestEvent, LastLocalAction, LocalAction, LocalActionKind, os_label};
 use gantry_model::params::ParamRef;
 use gantry_model::query::{Cell, FieldKind, InstanceStatus};
 use gantry_model::rpc::report::{GuestReport, GuestState, UnreadableGuest};
@@ -101,21 +101,20 @@ fn is_superseded_local_start(live: LiveData<'_>, instance: &Instance, guest: &Gu
         && live.observed.local_overrides(instance.primary).iter().any(was_started)
 }
 
-/// Returns the last local override as a JSON object.
-fn local_override_cell(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> Cell {
-    let Some((node_id, action)) = current_local_override(live, instance) else {
-        return Cell::Unavailable;
-    };
-    let node =
-        state.nodes.get(&node_id).map_or_else(|| node_id.to_string(), |node| node.name.to_string());
-    Cell::Value(json!({
-        "node": node,
-        "action": action.kind,
-        "at": action.at,
-        "epoch": action.epoch,
-        "run_epoch": instance.run_epoch,
-        "end": action.end,
-    }))
+pub(super) fn last_local_action(
+    state: &ClusterState,
+    live: LiveData<'_>,
+    instance: &Instance,
+) -> Option<LastLocalAction> {
+    let (node, action) = current_local_override(live, instance)?;
+    Some(LastLocalAction {
+        node: state.name_of_node(node),
+        action: action.kind,
+        at: action.at,
+        epoch: action.epoch,
+        run_epoch: instance.run_epoch,
+        end: action.end.clone(),
+    })
 }
 
 /// Returns the status of an instance, or `None` if it is unknown. Ganeti has no status for that.
@@ -182,21 +181,25 @@ fn down_status(instance: &Instance, by_user: bool) -> InstanceStatus {
 }
 
 /// Returns an explanation of the instance's problem, to supplement its status.
-fn status_fault(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> Cell {
+pub(super) fn status_fault(
+    state: &ClusterState,
+    live: LiveData<'_>,
+    instance: &Instance,
+) -> Option<String> {
     if let Some(guest) = unreadable_guest(state, live, instance) {
-        return text(guest.reason.clone());
+        return Some(guest.reason.clone());
     }
     let others: Vec<String> =
         wrong_nodes(state, live, instance).map(|node| state.name_of_node(node)).collect();
     let on_primary = guest_report(state, live, instance).ok().flatten();
     if !others.is_empty() {
-        text(format!("it runs on {}", others.join(" and ")))
+        Some(format!("it runs on {}", others.join(" and ")))
     } else if let Some(reason) = on_primary.and_then(|guest| describe_pause(guest.state)) {
-        text(reason)
+        Some(reason.to_owned())
     } else if is_down(state, live, instance) {
-        state.describe_restart_attempts(instance).map_or(Cell::Unavailable, text)
+        state.describe_restart_attempts(instance)
     } else {
-        Cell::Unavailable
+        None
     }
 }
 
@@ -232,20 +235,26 @@ pub(super) fn is_down(state: &ClusterState, live: LiveData<'_>, instance: &Insta
     !was_stopped && status(state, live, instance) == Some(InstanceStatus::ErrorDown)
 }
 
-/// Returns the guest's state transitions as JSON objects, newest first.
-fn events(state: &ClusterState, instance: &Instance) -> Cell {
+/// Returns the guest's state transitions, newest first.
+pub(super) fn events(state: &ClusterState, instance: &Instance) -> Vec<GuestEvent> {
     let history = state.guests.get(&instance.uuid);
-    let event = |event: &Transition| {
-        json!({
-            "at": event.since,
-            "event": event.cause,
-            // None if the node has been removed.
-            "node": state.nodes.get(&event.node).map(|node| &node.name),
-            "epoch": event.epoch,
-            "signal": event.signal,
-        })
+    let event = |event: &Transition| GuestEvent {
+        at: event.since,
+        event: event.cause,
+        node: state.nodes.get(&event.node).map(|node| node.name.clone()),
+        epoch: event.epoch,
+        signal: event.signal,
     };
-    Cell::Value(history.into_iter().flat_map(|history| history.all()).map(event).collect())
+    history.into_iter().flat_map(|history| history.all()).map(event).collect()
+}
+
+/// Whether the guest runs, or the cell to show if that is unknown.
+pub(super) fn is_running(
+    state: &ClusterState,
+    live: LiveData<'_>,
+    instance: &Instance,
+) -> Result<bool, Cell> {
+    Ok(guest_report(state, live, instance)?.is_some_and(|report| !report.state.is_off()))
 }
 
 fn guest_cell(
@@ -354,11 +363,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         text(instance.hypervisor().as_str())
     }),
     column!("os", "OS", Text, "Operating system", |_, _, instance| {
-        let image = instance.osparams.get("os-image").and_then(|path| path.rsplit('/').next());
-        match instance.os.as_str() {
-            "" => image.map_or(Cell::Unavailable, |file| text(format!("image:{file}"))),
-            os => text(os),
-        }
+        os_label(&instance.os, &instance.osparams).map_or(Cell::Unavailable, text)
     }),
     column!(Name: "pnode", "Primary_node", Text, "Primary node", |state, _, instance| {
         node_name(state, instance)
@@ -371,7 +376,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Status_fault",
         Text,
         "Why the node cannot report the guest's state, or which other node runs the guest",
-        status_fault
+        |state, live, instance| status_fault(state, live, instance).map_or(Cell::Unavailable, text)
     ),
     column!(
         "guest_state",
@@ -389,14 +394,15 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Local_action",
         Other,
         "What was last done to the guest on its node without the master",
-        local_override_cell
+        |state, live, instance| last_local_action(state, live, instance)
+            .map_or(Cell::Unavailable, |action| Cell::Value(json!(action)))
     ),
     column!(
         "events",
         "Events",
         Other,
         "State changes of the guest, newest first",
-        |state, _, instance| { events(state, instance) }
+        |state, _, instance| Cell::Value(json!(events(state, instance)))
     ),
     column!(
         "oper_ram",
@@ -415,10 +421,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         |state, live, instance| { guest_cell(state, live, instance, |guest| number(guest.vcpus)) }
     ),
     column!("oper_state", "Running", Bool, "Actual state of instance", |state, live, instance| {
-        match guest_report(state, live, instance) {
-            Ok(report) => flag(report.is_some_and(|report| !report.state.is_off())),
-            Err(cell) => cell,
-        }
+        is_running(state, live, instance).map_or_else(|cell| cell, flag)
     }),
     column!(
         "live_migration",

@@ -3,6 +3,7 @@
 use gantry_model::config::Instance;
 use gantry_model::query::{Cell, FieldKind};
 use gantry_model::tasks::TaskKind;
+use gantry_model::units::Timestamp;
 use serde_json::json;
 
 use super::super::column::{Column, column, number};
@@ -14,14 +15,14 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "LastBackup",
         Timestamp,
         "Time of the last backup, unless it is damaged",
-        |state, _, instance| last_success(state, instance, TaskKind::Backup)
+        |state, _, instance| time_cell(last_success(state, instance, TaskKind::Backup))
     ),
     column!(
         "last_drill",
         "LastDrill",
         Timestamp,
         "Time of the last successful restore drill",
-        |state, _, instance| last_success(state, instance, TaskKind::Drill)
+        |state, _, instance| time_cell(last_success(state, instance, TaskKind::Drill))
     ),
     column!(
         "last_successes",
@@ -32,8 +33,15 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
     ),
 ];
 
-fn last_success(state: &ClusterState, instance: &Instance, kind: TaskKind) -> Cell {
+pub(super) fn last_success(
+    state: &ClusterState,
+    instance: &Instance,
+    kind: TaskKind,
+) -> Option<Timestamp> {
     let successes = state.task_successes(instance.uuid).into_iter();
-    let times = successes.filter(|success| success.task == kind).map(|success| success.at.0);
-    times.max().map_or(Cell::Unavailable, number)
+    successes.filter(|success| success.task == kind).map(|success| success.at).max()
+}
+
+fn time_cell(at: Option<Timestamp>) -> Cell {
+    at.map_or(Cell::Unavailable, |at| number(at.0))
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_client::View;
+use gantry_model::messages::{InstanceDetails, os_label};
 use gantry_model::names::ProjectName;
 use gantry_model::query::{InstanceStatus, Resource, Table};
 use serde::Deserialize;
@@ -63,17 +64,7 @@ impl Row for ListedInstance {
     }
 
     fn parse(table: Table) -> ApiResult<Vec<Self>> {
-        let rows = Columns::from_table(&table)?.into_iter().map(|columns| {
-            let subject = Subject {
-                name: columns.name.clone(),
-                uuid: columns.uuid.to_string(),
-                tags: columns.tags.clone(),
-                group: columns.group.clone(),
-                project: columns.project.clone(),
-            };
-            Self { subject, columns }
-        });
-        Ok(rows.collect())
+        Ok(Columns::from_table(&table)?.into_iter().map(Self::new).collect())
     }
 
     fn subject(&self) -> &Subject {
@@ -82,6 +73,39 @@ impl Row for ListedInstance {
 }
 
 impl ListedInstance {
+    fn new(columns: Columns) -> Self {
+        let subject = Subject {
+            name: columns.name.clone(),
+            uuid: columns.uuid.to_string(),
+            tags: columns.tags.clone(),
+            group: columns.group.clone(),
+            project: columns.project.clone(),
+        };
+        Self { subject, columns }
+    }
+
+    pub(super) fn from_details(instance: &InstanceDetails) -> Self {
+        let nics = || instance.nics.iter().map(|nic| &nic.config);
+        Self::new(Columns {
+            name: instance.name.to_string(),
+            uuid: instance.uuid.0,
+            status: instance.observed.status,
+            project: instance.settings.project.clone(),
+            pnode: instance.primary.name.to_string(),
+            snodes: instance.secondary.iter().map(|node| node.name.to_string()).collect(),
+            group: instance.primary.group.to_string(),
+            os: os_label(&instance.os, &instance.osparams),
+            vcpus: instance.beparams.vcpus,
+            memory_mib: instance.beparams.maxmem.into(),
+            disk_sizes: instance.disks.iter().map(|disk| disk.request.size.0).collect(),
+            ips: nics().map(|nic| nic.ip.map(|ip| ip.to_string())).collect(),
+            ip6s: nics().map(|nic| nic.ip6.map(|ip| ip.to_string())).collect(),
+            macs: nics().map(|nic| nic.mac.to_string()).collect(),
+            tags: instance.tags.clone(),
+            needs_restart: Some(!instance.observed.pending_changes.is_empty()),
+        })
+    }
+
     pub(crate) fn status(&self) -> api::InstanceStatus {
         match self.columns.status {
             None => api::InstanceStatus::Unknown,
