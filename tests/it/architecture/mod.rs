@@ -1,6 +1,8 @@
 //! Checks the dependencies between our crates against an allowlist. Explain a new dependency in
 //! ARCHITECTURE.md before you add it here.
 
+mod cycles;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
