@@ -59,3 +59,20 @@ pub use registry::HypervisorRegistry;
 pub use resources::{GuestMemory, KernelView, Resources};
 pub use shutdown_timeout::{DeadlineHandle, DeadlineState, ShutdownDeadline};
 pub use socket_reader::read_chunk;
+
+/// The formats of the records by which a new daemon finds the guests of its predecessor.
+#[cfg(feature = "schema")]
+#[must_use]
+pub fn record_formats() -> Vec<gantry_model::formats::Format> {
+    use crate::kvm::lifecycle::records as kvm;
+    use crate::managed::record as managed;
+    use gantry_model::formats::Format;
+    vec![
+        Format::of::<kvm::GuestRecord>("guest/kvm", kvm::RECORD_VERSION),
+        Format::of::<kvm::ExitRecord>("guest/kvm-exit", kvm::RECORD_VERSION),
+        Format::of::<kvm::ResetRecord>("guest/kvm-reset", kvm::RECORD_VERSION),
+        Format::of::<gantry_host::ProcessIdentity>("guest/kvm-process", kvm::RECORD_VERSION),
+        Format::of::<managed::Guest>("guest/managed", managed::RECORD_VERSION),
+        Format::of::<managed::ExitRecord>("guest/managed-exit", managed::RECORD_VERSION),
+    ]
+}

@@ -71,6 +71,7 @@ pub enum ProcessError {
 
 /// Identifies one process, even after its pid has been reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ProcessIdentity {
     /// The process id.
     pub pid: u32,

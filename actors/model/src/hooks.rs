@@ -79,6 +79,7 @@ impl HookPhase {
 
 /// The scripts that a node has for a hook, by phase and in the order in which they run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HookScripts {
     pub pre: Vec<String>,
     pub post: Vec<String>,

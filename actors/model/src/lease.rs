@@ -83,6 +83,7 @@ pub struct Lease {
 
 /// What a node says about its watchdog when it asks for a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum WatchdogStatus {
     Ready,
@@ -93,6 +94,7 @@ pub enum WatchdogStatus {
 
 /// What a node must do with its watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LeaseVerdict {
     /// Feed it once, unless the request is older than [`GRANT_AGE_MAX`].

@@ -43,6 +43,7 @@ impl fmt::Display for Levels {
 
 /// The cluster's state level, and the nodes that prevent raising it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LevelStatus {
     /// The committed level.
     pub level: u32,
@@ -54,6 +55,7 @@ pub struct LevelStatus {
 
 /// A Raft member that prevents raising the level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LevelBlocker {
     pub node: NodeUuid,
     /// `None` if the node is not in the configuration.

@@ -21,6 +21,7 @@ pub mod fault_injection;
 pub mod fence_agent;
 pub mod fencing;
 pub mod forecast;
+pub mod formats;
 pub mod hooks;
 pub mod ids;
 pub mod jobs;

@@ -70,6 +70,7 @@ impl std::fmt::Display for StorageKind {
 
 /// The number of physical volumes in a volume group, as exclusive storage counts them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Spindles {
     pub total: u32,
     /// The physical volumes that are empty and allocatable.
@@ -78,6 +79,7 @@ pub struct Spindles {
 
 /// An external storage provider, which is a directory of scripts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ProviderReport {
     pub name: String,
     pub path: String,
@@ -108,6 +110,7 @@ impl ProviderReport {
 
 /// A storage unit of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StorageUnit {
     /// A directory, a device or a volume group.
     pub name: String,
@@ -121,6 +124,7 @@ pub struct StorageUnit {
 
 /// The part of a logical volume that is on one physical volume.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VolumeReport {
     /// The device; empty if it is missing.
     pub device: String,

@@ -137,6 +137,7 @@ pub struct DamagedBackup {
 /// A task that the master performs without a job. Each master starts without records, because it
 /// repeats these tasks anyway, and most failures are those of its own machine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MasterTask {
     pub kind: TaskKind,
     pub last_success: Option<Timestamp>,
@@ -146,6 +147,7 @@ pub struct MasterTask {
 
 /// The last success of a task, for queries and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TaskSuccess {
     pub task: TaskKind,
     /// The repository, or the node of a renewal. Empty for the other tasks.

@@ -45,6 +45,7 @@ use gantry_engine::jobs::{LockStage, NextStep};
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::formats::HasSchema;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 use gantry_model::jobs::steps::{PlanRecord, STEPS_MAX, Step, StepRecord, StepResult};
@@ -70,8 +71,9 @@ pub use self::steps::firmware::add_disk as add_firmware_disks;
 
 /// The implementation of one opcode, like Ganeti's `LogicalUnit`.
 pub trait LogicalUnit: Operation {
-    /// The result of [`LogicalUnit::check`], which is stored in the journal.
-    type Plan: Serialize + DeserializeOwned;
+    /// The result of [`LogicalUnit::check`], which is stored in the journal. Another version may
+    /// continue the job, so the format is locked.
+    type Plan: Serialize + DeserializeOwned + HasSchema;
 
     /// Whether the unit must run on the master, because it needs keys, the master's address or the
     /// Raft membership. Other units may run on any master candidate.
@@ -362,6 +364,18 @@ fn decode_plan<'a>(
 ) -> Result<Box<dyn PlannedUnit + 'a>, Fault> {
     on_opcode!(op, unit => planned::from_record(unit, record))
         .map_err(|error| Fault::from_error(FaultCode::LuDiverged, "read the plan", &error))
+}
+
+/// The formats of the plans of all opcodes.
+#[cfg(feature = "schema")]
+#[must_use]
+pub fn plan_formats() -> Vec<gantry_model::formats::Format> {
+    fn format_of<U: LogicalUnit>(op_id: &str) -> gantry_model::formats::Format {
+        // The schema is inline, because most of these types have the same name.
+        let (name, schema) = (format!("plan/{op_id}"), U::Plan::json_schema);
+        gantry_model::formats::Format { name, version: gantry_engine::state::STATE_LEVEL, schema }
+    }
+    gantry_model::map_opcodes!(format_of)
 }
 
 fn updates_config(op: &OpCode) -> bool {

@@ -3,6 +3,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
+use gantry_model::formats::HasSchema;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::Operation;
@@ -11,7 +12,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use super::{LogicalUnit, one_stage};
 
 /// An opcode that only computes a result. A blanket implementation makes it a logical unit.
-pub(super) trait ReadOnlyOpcode: Operation<Output: Clone> {
+pub(super) trait ReadOnlyOpcode: Operation<Output: Clone + HasSchema> {
     /// The queries to send to nodes.
     fn queries(&self, _state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         Ok(Vec::new())

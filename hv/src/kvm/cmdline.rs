@@ -24,6 +24,7 @@ use crate::kvm::run_dir::RunDir;
 
 /// QEMU's accelerator (`-accel`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Accelerator {
     /// Hardware virtualization.

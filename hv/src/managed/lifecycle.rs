@@ -8,6 +8,7 @@ use std::time::Duration;
 use gantry_host::ProcessIdentity;
 use gantry_model::config::GuestSpec;
 use gantry_model::config::running::GuestSettings;
+use gantry_model::formats::Version;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::RebootBehavior;
 use gantry_model::rpc::report::{GuestReport, GuestState};
@@ -246,6 +247,7 @@ impl Core {
             Device::Record => Err(invalid("disk template", "fake", "one that stores data")),
         };
         Ok(Guest {
+            version: Version,
             disks: devices.iter().map(path).collect::<Result<_, _>>()?,
             memory: spec.balloon.unwrap_or(spec.memory),
             dir: self.dir(spec.instance),

@@ -11,7 +11,7 @@ mod driver;
 mod hypervisor;
 mod lifecycle;
 mod migration;
-mod record;
+pub(crate) mod record;
 #[cfg(test)]
 pub(crate) mod sample;
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
 use gantry_model::config::GuestSpec;
+use gantry_model::formats::Version;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
@@ -15,6 +16,9 @@ use uuid::Uuid;
 
 use crate::blocking::run_path_io;
 use crate::error::HvError;
+
+/// The version of a guest's records. Guests outlive an upgrade, so a new field needs a default.
+pub(crate) const RECORD_VERSION: u32 = 1;
 
 const RECORD_FILE: &str = "record";
 const EXIT_FILE: &str = "ended";
@@ -30,6 +34,7 @@ pub(super) const RECEIVED_FILE: &str = "received";
 
 /// The phase of a guest's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) enum Phase {
     /// The guest may be partly created.
     Creating,
@@ -47,7 +52,9 @@ pub(super) enum Phase {
 
 /// The record of a guest that exists or may exist.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct Guest {
+    pub(crate) version: Version<RECORD_VERSION>,
     pub(crate) spec: GuestSpec,
     /// The paths of the disks, in the order of `spec.disks`.
     pub(crate) disks: Vec<PathBuf>,
@@ -65,7 +72,8 @@ pub(crate) struct Guest {
 
 /// How the last guest of an instance exited on this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct ExitRecord {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(crate) struct ExitRecord {
     pub(super) epoch: RunEpoch,
     pub(super) executed: bool,
     pub(super) detail: String,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Nic, NicMode, NicOverrides, Volume};
+use gantry_model::formats::Version;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid, RunEpoch};
 use gantry_model::params::HvParams;
 use gantry_model::units::MiB;
@@ -35,7 +36,7 @@ pub(crate) fn guest(session: &Session, hvparams: HvParams) -> Arc<Guest> {
     };
     let nicparams =
         NicOverrides { mode: Some(NicMode::Bridged), link: Some("xen-br0".into()), vlan: None };
-    let mac = "aa:00:00:00:00:01".to_owned();
+    let mac = "aa:00:00:00:00:01".parse().expect("valid");
     let nic = Nic { nicparams, ..Nic::new(NicUuid(ID), mac) };
     let spec = GuestSpec {
         instance: InstanceUuid(ID),
@@ -62,6 +63,7 @@ pub(crate) fn guest(session: &Session, hvparams: HvParams) -> Arc<Guest> {
     let dir = session.directory().join(ID.to_string());
     std::fs::create_dir(&dir).expect("created");
     Arc::new(Guest {
+        version: Version,
         memory: spec.memory,
         spec,
         disks: vec![DEVICE.into()],

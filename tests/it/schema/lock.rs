@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use gantry_model::formats::Format;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
@@ -29,9 +30,17 @@ pub(super) struct Formats {
 
 impl Formats {
     /// Adds the format of a type.
-    pub(super) fn with<T: JsonSchema>(mut self, name: &str, version: u32) -> Self {
-        let schema = self.generator.subschema_for::<T>();
-        self.formats.insert(name.to_owned(), json!({ "version": version, "schema": schema }));
+    pub(super) fn with<T: JsonSchema>(self, name: &str, version: u32) -> Self {
+        self.with_all([Format::of::<T>(name, version)])
+    }
+
+    pub(super) fn with_all(mut self, formats: impl IntoIterator<Item = Format>) -> Self {
+        for Format { name, version, schema } in formats {
+            let mut schema = schema(&mut self.generator).to_value();
+            strip_annotations(&mut schema);
+            let known = self.formats.insert(name, json!({ "version": version, "schema": schema }));
+            assert_eq!(known, None, "two formats have the same name");
+        }
         self
     }
 

@@ -1,11 +1,9 @@
-//! Schema lock: prevents accidental changes to stored formats and to messages between Raft members.
+//! Schema lock: prevents accidental changes to stored formats and to messages.
 //!
 //! `formats.json` has the schema of every format, and each named type once. After a change the test
 //! fails until `GANTRY_BLESS=1` has written the file again. Nothing has been released, so every
 //! change is allowed. A release copies the file to `released.json`; from then on a format must stay
 //! compatible with that file, or get a higher version.
-//!
-//! Messages between commands and daemons are not locked.
 
 mod compare;
 mod lock;
@@ -15,7 +13,15 @@ use std::path::Path;
 
 use gantry_backup::{BackupHeader, FORMAT_VERSION};
 use gantry_engine::state::{ClusterState, Entry, HistoryRecord, STATE_LEVEL};
+use gantry_master::job::hosting::{
+    AcquireHosted, CommitHosted, HostJob, HostedJobChanged, HostedJobUpdate,
+};
+use gantry_model::config::MasterIp;
 use gantry_model::config::description::{DESCRIPTION_VERSION, InstanceDescription};
+use gantry_model::formats::Format;
+use gantry_model::jobs::steps::StepResult;
+use gantry_model::messages::{CallNode, LocalAction};
+use gantry_node::journal::LastStart;
 use gantry_store::formats::{
     HISTORY_VERSION, LOG_VERSION, LogRecord, RaftReply, RaftRequest, SNAPSHOT_VERSION,
     SegmentHeader, SegmentSeal, SnapshotHeader, SnapshotItem, VoteRepr, WIRE_VERSION,
@@ -24,9 +30,10 @@ use serde_json::Value;
 
 use self::lock::{BLESS_VARIABLE, Formats, verify};
 
-/// Returns every format that the store writes or sends. The formats of log entries and of the state
-/// that they build use the state level as their version.
+/// Returns every format that outlives an upgrade. The formats of log entries, of plans and of the
+/// state use the state level as their version.
 fn formats() -> Value {
+    let journal = u32::try_from(gantry_node::journal::FORMAT).expect("a small number");
     Formats::default()
         .with::<Entry>("entry", STATE_LEVEL)
         .with::<ClusterState>("cluster-state", STATE_LEVEL)
@@ -41,6 +48,21 @@ fn formats() -> Value {
         .with::<RaftReply>("raft-reply", WIRE_VERSION)
         .with::<BackupHeader>("backup-header", FORMAT_VERSION)
         .with::<InstanceDescription>("instance-description", DESCRIPTION_VERSION)
+        .with::<CallNode>("journal/intent", journal)
+        .with::<StepResult>("journal/result", journal)
+        .with::<LastStart>("journal/last-start", journal)
+        .with::<LocalAction>("journal/local-action", journal)
+        .with::<MasterIp>("journal/address", journal)
+        .with_all(gantry_hv::record_formats())
+        .with_all(gantry_ops::plan_formats())
+        .with_all(gantry_model::messages::formats())
+        .with_all([
+            Format::of_message::<HostJob>(),
+            Format::of_message::<HostedJobChanged>(),
+            Format::of_message::<AcquireHosted>(),
+            Format::of_message::<HostedJobUpdate>(),
+            Format::of_message::<CommitHosted>(),
+        ])
         .into_document()
 }
 

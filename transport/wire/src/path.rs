@@ -15,6 +15,7 @@ pub const PATH_BYTES_MAX: usize = 200;
 /// A path has at least one segment and at most [`PATH_BYTES_MAX`] bytes. Segments consist of
 /// lowercase letters, digits, `-`, `_` and `.`. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct ActorPath(Arc<str>);
 

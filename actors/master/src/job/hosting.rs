@@ -48,6 +48,7 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Asks `/job-host` to run a job. The reply comes when the job's end is committed, or when the
 /// master must take the job back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HostJob {
     pub job: JobId,
     /// The placement to run.
@@ -62,6 +63,7 @@ pub struct HostJob {
 /// Tells `/job-host` that the log has a change to a hosted job, as [`JobControlChanged`] does on
 /// the master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HostedJobChanged {
     pub job: JobId,
     /// The placement to notify.
@@ -72,6 +74,7 @@ pub struct HostedJobChanged {
 
 /// Asks a job's proxy on the master to acquire locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AcquireHosted {
     pub attempt: JobAttempt,
     /// Lower values are more urgent.
@@ -82,6 +85,7 @@ pub struct AcquireHosted {
 
 /// The reply to a granted [`AcquireHosted`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HostedLocks {
     /// All locks that the job now holds.
     pub held: Vec<(LockName, LockMode)>,
@@ -91,6 +95,7 @@ pub struct HostedLocks {
 
 /// Sends an update to a job's proxy on the master. It needs no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HostedJobUpdate {
     pub attempt: JobAttempt,
     pub update: JobUpdate,
@@ -98,6 +103,7 @@ pub struct HostedJobUpdate {
 
 /// An update from a job to the master's cluster actor or lock actor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum JobUpdate {
     /// The job's live status, which is not in the log.

@@ -315,6 +315,7 @@ pub enum RepositoryChange {
 
 /// A row of a catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackupInfo {
     pub id: BackupId,
     /// `None` if it is unknown, because the backup is damaged.

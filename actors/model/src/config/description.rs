@@ -129,6 +129,7 @@ impl StoredDescription {
 
 /// A backup that a node has found.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FoundBackup {
     pub id: BackupId,
     pub description: StoredDescription,

@@ -67,6 +67,7 @@ impl MirrorRole {
 
 /// The status of one replica of a mirrored disk, as its node reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MirrorState {
     /// `None` if the replica is not active, for example after a reboot of the node.
     pub role: Option<MirrorRole>,
@@ -82,6 +83,7 @@ pub struct MirrorState {
 
 /// Why a replica is not following its peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplicaProblem {
     /// Its own storage is missing or has failed.

@@ -77,6 +77,7 @@ pub struct ExportConfig {
 
 /// An export that a node has found.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FoundExport {
     /// The absolute path of the export's directory.
     pub path: String,

@@ -30,6 +30,7 @@ pub struct MasterIpSettings {
 
 /// The master IP as it is sent to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MasterIp {
     pub ip: IpAddr,
     /// The prefix length.

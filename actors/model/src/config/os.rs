@@ -25,6 +25,7 @@ pub const API_WITH_PARAMETERS: u32 = 20;
 
 /// A directory in a node's search path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OsDefinition {
     /// The name of the directory.
     pub name: String,

@@ -125,6 +125,7 @@ impl ClusterTrust {
 /// The nodes that must not be accepted as master candidates, whatever their certificates claim.
 /// The master sends this list to nodes, and clients fetch it, because they cannot read the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RevocationList {
     /// See [`ClusterTrust::revoked`].
     pub revoked: BTreeMap<HolderUuid, Revision>,

@@ -188,6 +188,7 @@ impl LockMode {
 
 /// The change that a request makes to one lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum LockChange {
     /// Acquires the lock in this mode, or converts it to this mode.
@@ -197,6 +198,7 @@ pub enum LockChange {
 
 /// One line of `gnt-debug locks`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LockRow {
     pub name: LockName,
     /// The mode it is held in, if it is held.

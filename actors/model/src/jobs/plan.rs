@@ -12,6 +12,7 @@ use crate::opcodes::NewJob;
 
 /// What a job would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobPlan {
     /// The revision of the state that was used for planning.
     pub revision: Revision,
@@ -22,6 +23,7 @@ pub struct JobPlan {
 
 /// What one opcode would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OpPlan {
     /// As in job lists.
     pub summary: String,
@@ -42,6 +44,7 @@ pub struct OpPlan {
 
 /// A lock that an opcode would acquire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedLock {
     /// As `gnt-debug locks` prints it.
     pub name: String,
@@ -50,6 +53,7 @@ pub struct PlannedLock {
 
 /// A step that an opcode would execute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedStep {
     /// A human-readable description.
     pub name: String,
@@ -65,6 +69,7 @@ pub struct PlannedStep {
 
 /// A value of the configuration that would be different.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedChange {
     pub object: ChangedObject,
     /// The changed field; empty if the whole object is added or removed.

@@ -20,6 +20,7 @@ pub const STEPS_MAX: u32 = 1_000;
 
 /// Whether a step is done or undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
     /// The step's action.
@@ -30,6 +31,7 @@ pub enum Direction {
 
 /// The idempotency key of an effect: however often an ID is sent, the effect happens only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StepId {
     pub job: JobId,
     /// The index of the opcode in the job.

@@ -12,6 +12,7 @@ use crate::names::ProjectName;
 
 /// Asks for the accounts. The answer is `None` if the client has them already.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryAccounts {
     /// The revision of the accounts that the client has.
     pub known: Option<Revision>,
@@ -20,12 +21,14 @@ pub struct QueryAccounts {
 /// Applies all changes or none. It is not a job, so that a token can be revoked even while the
 /// queue is full or drained.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangeAccounts {
     pub changes: Vec<AccountChange>,
 }
 
 /// Asks what counts against the quotas of these projects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryProjectUsage {
     pub projects: Vec<ProjectName>,
 }

@@ -28,6 +28,7 @@ pub fn inspector_path() -> ActorPath {
 
 /// Asks any node for the actors of the cluster. It needs no master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryActorTree {
     /// The nodes to ask, by full or abbreviated name; all if empty.
     pub nodes: Vec<NodeName>,
@@ -41,6 +42,7 @@ pub struct QueryActorTree {
 
 /// The actors of several nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ActorTree {
     /// The answers of the nodes.
     pub nodes: BTreeMap<NodeName, ActorList>,
@@ -54,6 +56,7 @@ pub struct ActorTree {
 
 /// Asks a node for its own actors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryActors {
     /// As [`QueryActorTree::path`], but without names.
     pub path: Option<String>,
@@ -63,6 +66,7 @@ pub struct QueryActors {
 
 /// The selected actors of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ActorList {
     /// The most urgent actor comes first.
     pub rows: Vec<ActorRow>,
@@ -72,6 +76,7 @@ pub struct ActorList {
 
 /// What an actor is doing, from the least to the most alarming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ActorState {
     /// No message is in progress. Tasks may run in the background.
@@ -101,6 +106,7 @@ impl ActorState {
 
 /// Statistics of a live actor, for display.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ActorRow {
     pub path: ActorPath,
     pub kind: String,
@@ -156,6 +162,7 @@ pub struct Urgency {
 
 /// A turn of an actor and the time since then.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TurnAge {
     /// The message or continuation.
     pub name: String,
@@ -164,6 +171,7 @@ pub struct TurnAge {
 
 /// The pending tasks of an actor that turns of one name have started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TaskRow {
     /// The turn that started the oldest of them.
     pub oldest: TurnAge,
@@ -172,6 +180,7 @@ pub struct TaskRow {
 
 /// A turn of an actor that held its thread for too long.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StallRow {
     /// The message or continuation.
     pub during: String,

@@ -28,6 +28,7 @@ pub const JOB_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Submits jobs. The reply is sent once they are durable, and has an ID or an error for each job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SubmitJobs {
     /// Idempotency key: repeating a request returns the same jobs.
     pub request: RequestId,
@@ -38,6 +39,7 @@ pub struct SubmitJobs {
 
 /// Asks for the acknowledged jobs of an earlier [`SubmitJobs`]; there are none if it is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QuerySubmission {
     pub request: RequestId,
 }
@@ -45,12 +47,14 @@ pub struct QuerySubmission {
 /// Asks what a job would do, without submitting it or taking locks. Fails if the job would be
 /// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlanJob {
     pub job: NewJob,
 }
 
 /// Asks for a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryTable {
     pub resource: Resource,
     /// The columns; empty selects all.
@@ -61,6 +65,7 @@ pub struct QueryTable {
     pub archived: bool,
     /// Further restricts the rows. If `names` is empty, a filter that only lists names takes its
     /// place, and each of those names must exist.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<serde_json::Value>>"))]
     pub filter: Option<Filter>,
     /// Where to continue after a partial answer ([`Table::rest`]).
     pub from: Option<TableCursor>,
@@ -70,6 +75,7 @@ pub struct QueryTable {
 
 /// Asks for field definitions. The answer covers each requested name, even an unknown one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryFields {
     pub resource: Resource,
     /// The field names; empty selects all, sorted.
@@ -78,6 +84,7 @@ pub struct QueryFields {
 
 /// The answer to [`QueryFields`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Fields {
     /// In the requested order.
     pub fields: Vec<FieldDef>,
@@ -116,6 +123,7 @@ pub const JOB_RECORDS_MAX: usize = 100;
 
 /// Asks for full job records, at most [`JOB_RECORDS_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryJobs {
     /// An unknown ID is an error.
     pub jobs: Vec<JobId>,
@@ -123,12 +131,14 @@ pub struct QueryJobs {
 
 /// Archives finished jobs. The answer has one result for each job, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ArchiveJobs {
     pub jobs: Vec<JobId>,
 }
 
 /// Archives old jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AutoArchiveJobs {
     /// The minimum time since a job finished; `None` archives all finished jobs.
     pub age: Option<Millis>,
@@ -136,6 +146,7 @@ pub struct AutoArchiveJobs {
 
 /// The answer to [`AutoArchiveJobs`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AutoArchiveResult {
     pub archived: u64,
     /// The number of eligible jobs that remained when the time limit was reached.
@@ -144,6 +155,7 @@ pub struct AutoArchiveResult {
 
 /// Pauses or resumes the automatic restart of instances that are down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PauseWatcher {
     /// The length of the pause from now; `None` ends the pause.
     pub pause: Option<Millis>,
@@ -152,6 +164,7 @@ pub struct PauseWatcher {
 /// Changes which jobs the queue accepts and starts. It is not a job, so that it works while the
 /// queue holds everything back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeQueue {
     /// Refuses new jobs, or accepts them again.
@@ -163,6 +176,7 @@ pub enum ChangeQueue {
 
 /// Waits until a job differs from what the client already knows, for at most `wait`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WaitJob {
     pub job: JobId,
     /// The status that the client knows.
@@ -175,6 +189,7 @@ pub struct WaitJob {
 
 /// The answer to [`WaitJob`]: the job's current state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobChange {
     pub status: JobStatus,
     /// The log lines after `log_after`.
@@ -190,6 +205,7 @@ pub struct JobChange {
 /// The reply is sent once the cancellation is durable and, if the job has an actor, once the job
 /// has ended or [`CANCEL_TIMEOUT`] has passed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CancelJob {
     pub job: JobId,
     /// Also ends the opcode that is executing, at its next safe step, and rolls it back.
@@ -203,6 +219,7 @@ pub const CANCEL_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The outcome of a [`CancelJob`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum CancelOutcome {
     /// The job was still queued and will never start.
@@ -259,6 +276,7 @@ impl CancelOutcome {
 /// Changes the priority of a job's opcodes that have not started executing. If the job is waiting
 /// for locks, its position in the lock queues changes too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangeJobPriority {
     pub job: JobId,
     /// From -20 to 19; lower is more urgent.
@@ -267,6 +285,7 @@ pub struct ChangeJobPriority {
 
 /// The outcome of a [`ChangeJobPriority`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum PriorityOutcome {
     Done {
@@ -303,10 +322,12 @@ impl PriorityOutcome {
 /// Notifies `/job/<id>` that its job was canceled or had its priority changed. The actor reads the
 /// details from the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobControlChanged {}
 
 /// Asks for a [`ClusterInfo`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryCluster {
     /// Returns the settings as they were before this log entry.
     pub at: Option<Revision>,
@@ -314,6 +335,7 @@ pub struct QueryCluster {
 
 /// The configuration and status of the cluster as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterInfo {
     pub cluster: Cluster,
     pub master: Node,
@@ -339,6 +361,7 @@ pub struct ClusterInfo {
 
 /// The status of the master IP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MasterIpStatus {
     /// Whether the address is up on the master.
     pub is_up: bool,
@@ -348,6 +371,7 @@ pub struct MasterIpStatus {
 
 /// The Raft members by name, or by UUID if they are not in the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RaftMembers {
     /// Voters and learners that do not answer the master: they are off, disconnected, or their disk
     /// has failed.
@@ -383,6 +407,7 @@ impl ClusterInfo {
 /// The versions of the protocols and formats of the answering program. Zero means that the program
 /// lacks the feature or is too old to report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Versions {
     /// Newest version of the protocol between nodes.
     pub protocol: u32,
@@ -399,6 +424,7 @@ pub struct Versions {
 
 /// Asks for the problems of the cluster, as `gnt-cluster verify` does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryHealth {
     /// Checks only this group, and not the cluster's configuration.
     pub group: Option<crate::names::GroupName>,
@@ -406,13 +432,16 @@ pub struct QueryHealth {
 
 /// Searches the tags of all objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SearchTags {
     /// May match anywhere in a tag.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub pattern: Pattern,
 }
 
 /// A matching tag and the object that has it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FoundTag {
     /// Ganeti's path of the object: `/cluster`, `/nodes/node1.example`.
     pub path: String,
@@ -421,6 +450,7 @@ pub struct FoundTag {
 
 /// Issues a one-time join token for a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TokenIssue {
     /// Must be unused, unless the node is being re-added.
     pub node_name: NodeName,
@@ -458,6 +488,7 @@ impl TokenIssue {
 
 /// A one-time token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TokenIssued {
     /// To be given to `gantry join`. The only place where the secret exists.
     pub token: String,
@@ -470,12 +501,15 @@ pub struct TokenIssued {
 
 /// Joins the cluster with a one-time token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Join {
     /// The secret of the token.
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub secret: Vec<u8>,
     /// Certificate request, DER: carries the public key.
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub csr: Vec<u8>,
     /// Where the joining node's daemon will listen, `host:port`.
     pub address: String,
@@ -492,6 +526,7 @@ pub struct Join {
 
 /// The answer to a successful [`Join`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JoinReply {
     /// The cluster, including its CA certificate.
     pub cluster: Cluster,
@@ -516,12 +551,14 @@ pub const MASTER_FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Makes a candidate the master. Succeeds at once if the receiver is that node. Any other master
 /// hands over and is then no longer the master, so the client learns the result by asking again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MasterFailover {
     pub to: NodeUuid,
 }
 
 /// Asks for a chunk of the exported state, in the format of the export file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ExportState {
     /// The revision that the first chunk reported; `None` starts a new export.
     pub revision: Option<u64>,
@@ -531,16 +568,19 @@ pub struct ExportState {
 
 /// A chunk of the exported state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StateChunk {
     pub revision: u64,
     /// The size of the whole export.
     pub size_bytes: u64,
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub data: Vec<u8>,
 }
 
 /// A batch of events that a node reports to the master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Report {
     pub node: NodeUuid,
     /// Identifies the current run of the node's daemon.
@@ -552,6 +592,7 @@ pub struct Report {
 
 /// What the leader wants next from a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ReportAck {
     /// The event with this number.

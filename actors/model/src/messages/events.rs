@@ -43,6 +43,7 @@ impl std::fmt::Display for Author {
 
 /// An entry in the cluster's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Event {
     pub at: Timestamp,
     pub what: EventKind,
@@ -50,6 +51,7 @@ pub struct Event {
 
 /// The kind of an event, with its details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
     /// The configuration has changed.
@@ -74,6 +76,7 @@ pub enum EventKind {
 
 /// Asks for the latest changes of the configuration and of guests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryHistory {
     /// Selects objects with this name, or whose name starts with it followed by a dot.
     pub object: Option<String>,
@@ -83,6 +86,7 @@ pub struct QueryHistory {
 
 /// How far a client has followed the events. Valid for every master of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EventCursor {
     /// The number of history records that the client has seen.
     pub position: u64,
@@ -93,6 +97,7 @@ pub struct EventCursor {
 
 /// Asks for the events since an earlier answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryEvents {
     /// `None` only asks for a cursor.
     pub after: Option<EventCursor>,
@@ -103,6 +108,7 @@ pub struct QueryEvents {
 
 /// A batch of events, and the cursor from which to continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EventBatch {
     /// Oldest first.
     pub events: Vec<Event>,

@@ -11,6 +11,7 @@ use crate::lease::{LeaseVerdict, WatchdogStatus};
 
 /// Asks whether a node is alive. The answer identifies the run of its daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Ping {
     /// Whether the node should ask for a lease.
     pub offers_lease: bool,
@@ -18,12 +19,14 @@ pub struct Ping {
 
 /// Asks a voter to ping nodes that the master cannot reach. It returns those that answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PingOthers {
     pub nodes: Vec<NodeUuid>,
 }
 
 /// Asks the master for a lease, or for its renewal. A majority confirms the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RenewLease {
     pub node: NodeUuid,
     pub watchdog: WatchdogStatus,
@@ -31,18 +34,21 @@ pub struct RenewLease {
 
 /// Asks a Raft member to pass a renewal on, because the sender cannot reach the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RelayRenewal {
     pub watchdog: WatchdogStatus,
 }
 
 /// Asks the master whether a job still waits for a step. A majority confirms the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConfirmStep {
     pub step: StepId,
 }
 
 /// Tells the master that a node is about to fall silent. The node repeats it until it may go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AnnounceAbsence {
     pub node: NodeUuid,
     pub boot: BootId,
@@ -51,6 +57,7 @@ pub struct AnnounceAbsence {
 
 /// The answer to [`AnnounceAbsence`]. In each case the announcement is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AbsenceAck {
     Ready,

@@ -11,6 +11,7 @@ pub const FLIGHT_ROWS_MAX: u32 = 10_000;
 
 /// Asks a node for the last turns of its actors, newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryFlight {
     /// Selects the actor at this path.
     pub path: Option<String>,
@@ -20,6 +21,7 @@ pub struct QueryFlight {
 
 /// One turn of an actor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FlightRow {
     /// When it began, by the clock of its node.
     pub at: Timestamp,
@@ -32,10 +34,12 @@ pub struct FlightRow {
 
 /// Asks a node for its connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryLinks {}
 
 /// The connections of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LinkTable {
     /// The current time on the node.
     pub now: Timestamp,
@@ -45,6 +49,7 @@ pub struct LinkTable {
 
 /// A connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LinkRow {
     /// The peer's ID. A CLI command has a new one for each connection.
     pub peer: String,
@@ -59,6 +64,7 @@ pub struct LinkRow {
 
 /// Traffic statistics of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LinkCounts {
     /// When the connection was established.
     pub since: Timestamp,

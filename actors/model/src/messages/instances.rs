@@ -19,6 +19,7 @@ use crate::units::Timestamp;
 
 /// Asks for everything that a reader may know about instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GetInstances {
     /// Names or UUIDs; empty selects all. An unknown name is an error.
     pub names: Vec<String>,
@@ -30,6 +31,7 @@ pub struct GetInstances {
 
 /// The answer to [`GetInstances`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstancePage {
     pub instances: Vec<InstanceDetails>,
     /// The start of the next page; `None` on the last one.
@@ -38,6 +40,7 @@ pub struct InstancePage {
 
 /// An instance with its effective parameters and its observed state, and without private values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceDetails {
     pub name: InstanceName,
     pub uuid: InstanceUuid,
@@ -73,6 +76,7 @@ pub struct InstanceDetails {
 
 /// A node of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeInGroup {
     pub name: NodeName,
     pub group: GroupName,
@@ -81,6 +85,7 @@ pub struct NodeInGroup {
 
 /// A NIC of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NicDetails {
     pub config: Nic,
     /// The effective parameters on the primary node.
@@ -100,6 +105,7 @@ impl NicDetails {
 
 /// A disk of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskDetails {
     /// `None` while the instance is only a reservation.
     pub uuid: Option<DiskUuid>,
@@ -116,6 +122,7 @@ pub struct DiskDetails {
 
 /// What the nodes have reported about an instance, and what has happened to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ObservedInstance {
     /// `None` if its node cannot read the guest's state, and in the past.
     pub status: Option<InstanceStatus>,
@@ -136,6 +143,7 @@ pub struct ObservedInstance {
 
 /// The last action of `gantry local` on a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LastLocalAction {
     /// The node's name, or its id if it has been removed.
     pub node: String,
@@ -150,6 +158,7 @@ pub struct LastLocalAction {
 
 /// A change of a guest's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestEvent {
     pub at: Timestamp,
     pub event: TransitionCause,

@@ -16,6 +16,7 @@ pub const JOB_ENDS_MAX: usize = 256;
 /// not ended, is archived or unknown, or would make the answer too large. Use
 /// [`WaitJob`](super::WaitJob) for that job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryJobEnds {
     pub jobs: Vec<JobId>,
 }

@@ -17,6 +17,7 @@ use crate::units::{Millis, Timestamp};
 
 /// Asks a node which guests run or are known there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryLocalGuests {
     /// Whether to also check that the master is reachable. This takes seconds if it is not.
     pub check_master: bool,
@@ -24,6 +25,7 @@ pub struct QueryLocalGuests {
 
 /// The guests of a node, according to the node alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LocalGuests {
     pub node: NodeName,
     /// Whether the master answers, with a quorum behind it.
@@ -34,6 +36,7 @@ pub struct LocalGuests {
 
 /// Whether a node reaches a master that can act.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum MasterReachability {
     /// The master answers, and a majority of the Raft members confirms it.
@@ -49,6 +52,7 @@ pub enum MasterReachability {
 
 /// A guest that runs on a node, or was started there last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LocalGuest {
     pub instance: InstanceUuid,
     pub name: InstanceName,
@@ -67,6 +71,7 @@ pub struct LocalGuest {
 
 /// Stops a guest without the master: requests a shutdown, waits, then kills it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StopLocally {
     pub instance: InstanceUuid,
     /// How long to wait before killing it; 0 kills at once.
@@ -78,6 +83,7 @@ pub struct StopLocally {
 /// Repeats this node's last start of a guest, without the master. It reuses the run epoch, because
 /// only the log can issue a new one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StartLocally {
     pub instance: InstanceUuid,
     /// Proceeds even if the master is reachable.
@@ -86,6 +92,7 @@ pub struct StartLocally {
 
 /// Reads the console of a guest of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReadLocalConsole {
     pub instance: InstanceUuid,
     pub read: ReadConsole,
@@ -93,6 +100,7 @@ pub struct ReadLocalConsole {
 
 /// Writes to the console of a guest of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WriteLocalConsole {
     pub instance: InstanceUuid,
     pub write: WriteConsole,
@@ -105,6 +113,7 @@ pub const LOCAL_ACTIONS_MAX: u64 = 100;
 
 /// A start or stop of a guest without the master. The node persists it before executing it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LocalAction {
     /// A sequence number, per node.
     pub number: u64,
@@ -135,6 +144,7 @@ impl LocalAction {
 
 /// The actions that are possible without the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum LocalActionKind {
     Start,
@@ -143,6 +153,7 @@ pub enum LocalActionKind {
 
 /// The outcome of a local override.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum LocalActionOutcome {
     /// Still running, or interrupted by a daemon crash. Only the guest's state shows the result.
@@ -154,6 +165,7 @@ pub enum LocalActionOutcome {
 /// Reports to the master all local overrides that a node has kept, and the guests that the node
 /// could start again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReportLocal {
     pub node: NodeUuid,
     /// Oldest first.
@@ -164,6 +176,7 @@ pub struct ReportLocal {
 
 /// The answer to [`ReportLocal`]: the stored starts that the node must delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LocalReportAck {
     /// The node deletes nothing if this term is older than the highest that it has seen.
     pub term: MasterTerm,
@@ -173,6 +186,7 @@ pub struct LocalReportAck {
 
 /// Asks the master whether it has a quorum. It answers once a majority of Raft members confirms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConfirmMaster {}
 
 super::messages! {

@@ -9,6 +9,7 @@ use crate::jobs::locks::{LockChange, LockMode, LockName, LockRow};
 /// Requests a set of locks, all or nothing. The reply is sent when they are granted.
 /// [`ReleaseLocks`] withdraws the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AcquireLocks {
     pub job: JobId,
     /// A request from an older attempt is refused.
@@ -21,6 +22,7 @@ pub struct AcquireLocks {
 
 /// The locks are granted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LocksGranted {
     /// Everything that the job holds now.
     pub held: Vec<(LockName, LockMode)>,
@@ -28,6 +30,7 @@ pub struct LocksGranted {
 
 /// Releases all of a job's locks and pending requests. Sent only after the release is committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReleaseLocks {
     pub job: JobId,
 }
@@ -35,6 +38,7 @@ pub struct ReleaseLocks {
 /// Asks for the lock table. Read-only clients ask the cluster actor instead. It forwards one query
 /// at a time, so that readers cannot delay jobs that wait for locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryLocks {}
 
 super::messages! {

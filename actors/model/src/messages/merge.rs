@@ -48,10 +48,12 @@ impl MergeTags {
 
 /// Asks a cluster for everything that another one would take over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryClusterInventory {}
 
 /// The configuration of a cluster, with its private parameters and the keys of its backups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterInventory {
     pub cluster: Cluster,
     /// Its last log entry.
@@ -80,6 +82,7 @@ pub struct ClusterInventory {
 
 /// Ends a cluster in favour of another one: it runs no job and starts no guest from then on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HandOver {
     pub successor: Successor,
     /// The revision of the [`ClusterInventory`] that the successor has checked.
@@ -91,6 +94,7 @@ pub struct HandOver {
 
 /// How to handle a node group whose name exists in both clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum GroupConflictPolicy {
     /// Its nodes go into the new cluster's group.
@@ -102,6 +106,7 @@ pub enum GroupConflictPolicy {
 /// Adds the objects of another cluster, all or none. Its nodes are offline until they have joined,
 /// and its instances are stopped; both have [`MergeTags`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Merge {
     /// Unless this is a dry run, the old cluster must have handed these over to this cluster.
     pub inventory: Box<ClusterInventory>,
@@ -114,6 +119,7 @@ pub struct Merge {
 
 /// The answer to [`Merge`], in sentences for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MergeReport {
     /// The conflicts between the two clusters. If there are any, nothing was added.
     pub conflicts: Vec<String>,
@@ -123,6 +129,7 @@ pub struct MergeReport {
 /// Tells a node to join another cluster. The node answers first, and stays in its current cluster
 /// if the token is rejected.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MoveToCluster {
     /// A token for re-adding this node to the other cluster.
     pub token: String,

@@ -147,13 +147,49 @@ pub fn job_path(job: JobId) -> ActorPath {
 
 /// Declares messages: `messages! { Type = "wire.name", Access, Reply; … }`.
 macro_rules! messages {
-    ($($name:ident = $wire:literal, $access:ident, $reply:ty;)*) => { $(
-        impl gantry_wire::Message for $name {
+    ($($name:ident = $wire:literal, $access:ident, $reply:ty;)*) => {
+        #[cfg(feature = "schema")]
+        pub(super) fn formats() -> Vec<crate::formats::Format> {
+            vec![$(crate::formats::Format::of_message::<$name>()),*]
+        }
+        $(impl gantry_wire::Message for $name {
             const WIRE_NAME: &'static str = $wire;
             const ACCESS: gantry_wire::Access = gantry_wire::Access::$access;
             type Reply = $reply;
             gantry_wire::codec_compiled_here!();
-        }
-    )* };
+        })*
+    };
 }
 pub(crate) use messages;
+
+/// The formats of all messages. A module that is missing here causes a warning about dead code.
+#[cfg(feature = "schema")]
+#[must_use]
+pub fn formats() -> Vec<crate::formats::Format> {
+    let modules = [
+        accounts::formats,
+        actors::formats,
+        adoption::formats,
+        cluster::formats,
+        events::formats,
+        fencing::formats,
+        inspect::formats,
+        instances::formats,
+        job_ends::formats,
+        local::formats,
+        locks::formats,
+        merge::formats,
+        monitoring::formats,
+        networks::formats,
+        node::formats,
+        notifications::formats,
+        replicas::formats,
+        repositories::formats,
+        shell::formats,
+        trust::formats,
+        tunnels::formats,
+        upload::formats,
+        workflows::formats,
+    ];
+    modules.iter().flat_map(|formats| formats()).collect()
+}

@@ -11,12 +11,14 @@ use crate::units::Timestamp;
 
 /// Asks the master for its [`ChangeStamp`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryStamp {}
 
 /// A change token, like an HTTP `ETag`. While it stays the same, so do the tables of instances
 /// (except for disk health), groups and networks, and the set of reachable nodes. The resources of
 /// nodes may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangeStamp {
     pub term: MasterTerm,
     pub revision: Revision,
@@ -26,6 +28,7 @@ pub struct ChangeStamp {
 
 /// Asks which rows of the instance table have changed since an earlier answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryChangedInstances {
     /// The cursor of that answer. It can be used once.
     pub since: Option<ChangeCursor>,
@@ -33,10 +36,12 @@ pub struct QueryChangedInstances {
 
 /// Identifies an answer to [`QueryChangedInstances`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangeCursor(pub uuid::Uuid);
 
 /// The answer to [`QueryChangedInstances`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangedInstances {
     pub cursor: ChangeCursor,
     /// `None` if any row may have changed, or if the master does not know the cursor.
@@ -46,6 +51,7 @@ pub struct ChangedInstances {
 /// Asks for a page of the instance table as it was at a cursor. Newer rows would be wrong in a
 /// copy: if they changed back, the next [`ChangedInstances`] would not list them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryInstancesAt {
     pub cursor: ChangeCursor,
     pub fields: Vec<String>,
@@ -56,6 +62,7 @@ pub struct QueryInstancesAt {
 
 /// The rows that a copy of the instance table must read again or drop.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangedRows {
     /// It includes new instances, and may include some that have not changed.
     pub changed: Vec<InstanceUuid>,
@@ -64,10 +71,12 @@ pub struct ChangedRows {
 
 /// Asks a node for its last measurement. It measures every 30 seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryUsage {}
 
 /// What a node and its guests use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeUsage {
     /// `None` before its first measurement. With Xen, this is dom0.
     pub machine: Option<Usage>,
@@ -77,6 +86,7 @@ pub struct NodeUsage {
 
 /// What a machine or a guest uses. Totals begin at 0 when it starts or migrates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Usage {
     /// CPU time on all processors, in microseconds.
     pub cpu_us: u64,
@@ -94,6 +104,7 @@ pub struct Usage {
 
 /// How far back a graph goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Period {
     /// A point every 30 seconds.
@@ -105,6 +116,7 @@ pub enum Period {
 /// Asks a node what it has measured since its daemon started, oldest first. It also remembers
 /// guests that have left it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryUsageHistory {
     /// `None` selects the machine itself.
     pub instance: Option<InstanceUuid>,
@@ -113,6 +125,7 @@ pub struct QueryUsageHistory {
 
 /// The averages of the interval that ends at `at`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UsagePoint {
     pub at: Timestamp,
     /// Busy processors.
@@ -127,10 +140,12 @@ pub struct UsagePoint {
 
 /// Asks the daemon of this machine which node it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryThisNode {}
 
 /// Asks the daemon of this machine for the fields of Ganeti's collector `lv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryVolumeDetails {}
 
 super::messages! {

@@ -20,6 +20,7 @@ pub fn networks_path(node: NodeUuid) -> ActorPath {
 
 /// Tells a node which private networks exist, and sends what it lacks according to its last reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SyncNetworks {
     /// Refused if older than the highest master term that the node has seen.
     pub term: MasterTerm,
@@ -35,6 +36,7 @@ pub struct SyncNetworks {
 
 /// A value with the master's hash of it, which the node only stores and returns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Versioned<T> {
     pub version: u64,
     pub value: T,
@@ -42,6 +44,7 @@ pub struct Versioned<T> {
 
 /// A node, as the private networks see it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NetworkPeer {
     pub node: NodeUuid,
     /// The name or IP address at which its daemon listens. Its tunnels end there too.
@@ -57,6 +60,7 @@ pub struct NetworkPeer {
 
 /// Everything that a node needs to provide one private network. All nodes get the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NetworkSpec {
     pub uuid: NetworkUuid,
     pub name: NetworkName,
@@ -77,6 +81,7 @@ pub struct NetworkSpec {
 
 /// A NIC in a private network.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NetworkMember {
     pub instance: InstanceUuid,
     pub name: InstanceName,
@@ -89,6 +94,7 @@ pub struct NetworkMember {
 
 /// What a node has after a [`SyncNetworks`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NetworksStatus {
     /// The version of its list of peers.
     pub peers: Option<u64>,

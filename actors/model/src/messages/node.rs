@@ -17,6 +17,7 @@ use crate::units::Millis;
 /// The receiver journals the intent, executes the call, journals the result and answers. A repeated
 /// `step` returns the recorded result or, if there is none, is resolved by the call's `recover`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CallNode {
     pub step: StepId,
     /// Refused if older than the highest master term that the node has seen.
@@ -34,6 +35,7 @@ gantry_wire::stored!(CallNode);
 
 /// A new leader takes over a node before it resumes a job there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstallTerm {
     /// The new master term. The node persists it before answering.
     pub term: MasterTerm,
@@ -43,6 +45,7 @@ pub struct InstallTerm {
 
 /// Confirms the new master term: the node will start no call from an older one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TermInstalled {
     /// The journaled result of each step, or `None` if it has not finished.
     pub results: Vec<(StepId, Option<StepResult>)>,
@@ -52,6 +55,7 @@ pub struct TermInstalled {
 /// the message to poll for progress. A node whose role changes reopens its connections to the other
 /// nodes, so the reply may be lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FollowMaster {
     /// Refused if older than the highest master term that the node has seen.
     pub term: MasterTerm,
@@ -68,6 +72,7 @@ pub struct FollowMaster {
 /// The node was removed from the cluster while it did not answer: it forgets the cluster and
 /// destroys its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LeaveCluster {
     /// Refused if older than the highest master term that the node has seen.
     pub term: MasterTerm,
@@ -76,6 +81,7 @@ pub struct LeaveCluster {
 /// The node is marked offline, and `maintain_node_health` is set: it kills its guests and stops its
 /// replicas. The answer names what it has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SelfFence {
     /// Refused if older than the highest master term that the node has seen.
     pub term: MasterTerm,
@@ -83,6 +89,7 @@ pub struct SelfFence {
 
 /// The answer to [`FollowMaster`]: the node's progress towards its role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MembershipStatus {
     /// Whether the node is currently a Raft member.
     pub is_raft_member: bool,
@@ -103,6 +110,7 @@ impl MembershipStatus {
 /// Leases the master IP to the leader's own node for a few seconds. The node drops the address
 /// unless the leader renews the lease in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HoldMasterIp {
     /// Refused if older than the highest master term that the node has seen.
     pub term: MasterTerm,
@@ -114,6 +122,7 @@ pub struct HoldMasterIp {
 
 /// Tells the node to take the master IP down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReleaseMasterIp {
     /// Refused if older than the highest master term that the node has seen.
     pub term: MasterTerm,
@@ -121,6 +130,7 @@ pub struct ReleaseMasterIp {
 
 /// Tells a node that has become the master to run its failover hooks. Does not wait for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MasterHasChanged {
     /// The name of the cluster.
     pub cluster: String,
@@ -130,12 +140,14 @@ pub struct MasterHasChanged {
 
 /// Asks for facts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GatherFacts {
     pub queries: Vec<FactQuery>,
 }
 
 /// Reads what a guest has written to its serial console.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReadConsole {
     /// From this offset; offsets count all bytes since the guest was adopted.
     pub offset: u64,
@@ -147,12 +159,14 @@ pub struct ReadConsole {
 /// there is such a stop. The message only shortens what a step has already started, so it needs no
 /// fencing and may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ExpediteStop {
     pub expedite: Expedite,
 }
 
 /// How to expedite a running stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Expedite {
     /// Kills the guest after this time, or at the existing deadline if that is earlier.
@@ -163,11 +177,13 @@ pub enum Expedite {
 
 /// A piece of a console's output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConsoleChunk {
     /// Offset of the first byte; higher than requested if older bytes have been discarded.
     pub offset: u64,
     /// May be empty.
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub bytes: Vec<u8>,
     /// The guest is gone, so no more output follows.
     pub closed: bool,
@@ -175,18 +191,22 @@ pub struct ConsoleChunk {
 
 /// Writes to the serial console of a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WriteConsole {
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub bytes: Vec<u8>,
 }
 
 /// Asks for the display of a running guest. With `one_time_password` this generates a password,
 /// which replaces the previous one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OpenDisplay {}
 
 /// The display as the guest was started with it; its configuration may have changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OpenedDisplay {
     /// The guest's parameters, which may name no display.
     pub hvparams: HvParams,
@@ -200,6 +220,7 @@ pub struct OpenedDisplay {
 
 /// A password that opens a display once.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DisplayTicket {
     pub password: String,
     /// How long it can be used.
@@ -214,6 +235,7 @@ impl std::fmt::Debug for DisplayTicket {
 
 /// Asks the guest agent for the guest's IP addresses. The answer is untrusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryGuestAddresses {}
 
 super::messages! {

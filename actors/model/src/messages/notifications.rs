@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::messages;
 use crate::errors::Fault;
 use crate::names::ReceiverName;
 use crate::notifications::{DeliveryFailure, Incident, Receiver, Silence};
@@ -15,10 +14,12 @@ pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Asks for the receivers, the silences and the open incidents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryNotifications {}
 
 /// The answer to [`QueryNotifications`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NotificationStatus {
     pub receivers: Vec<ReceiverStatus>,
     /// Those that have not expired.
@@ -28,6 +29,7 @@ pub struct NotificationStatus {
 
 /// A receiver without its secrets, and the state of its outbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReceiverStatus {
     pub receiver: Receiver,
     pub n_queued: usize,
@@ -37,11 +39,12 @@ pub struct ReceiverStatus {
 
 /// Sends a test message at once, and answers when the receiver has accepted it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TestReceiver {
     pub name: ReceiverName,
 }
 
-messages! {
+super::messages! {
     QueryNotifications = "cluster.query-notifications", Read, Result<NotificationStatus, Fault>;
     TestReceiver = "cluster.test-receiver", Operate, Result<(), Fault>;
 }

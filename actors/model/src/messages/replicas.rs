@@ -8,6 +8,7 @@ use crate::ids::{InstanceUuid, NodeUuid, Revision};
 
 /// The replicas that run on a node. The answer waits for the log, but for no lock or job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReportReplicas {
     pub node: NodeUuid,
     /// The last revision that the node knew before it read the status of the replicas.
@@ -17,6 +18,7 @@ pub struct ReportReplicas {
 
 /// The answer to [`ReportReplicas`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReplicaReportAck {
     /// The revision to send as `seen_after` in the next report.
     pub revision: Revision,
@@ -28,6 +30,7 @@ pub struct ReplicaReportAck {
 
 /// What a node may do with a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaVerdict {
     /// Use it: the report is in the log.

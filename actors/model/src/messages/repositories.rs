@@ -9,10 +9,12 @@ use crate::tasks::{RepositoryTasks, TaskRecord};
 
 /// Asks for the repositories, without their secrets, and for how their tasks went.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryRepositories {}
 
 /// Asks how the latest backups to a repository went, for each instance that has had one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryBackupResults {
     pub repository: RepositoryName,
 }

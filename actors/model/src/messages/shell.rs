@@ -15,6 +15,7 @@ pub const FILE_CHUNK_BYTES: usize = 256 * 1024;
 
 /// Runs a command line with `/bin/sh`, as the daemon's user, without input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RunShell {
     pub command: String,
     /// The command is killed after this time.
@@ -24,6 +25,7 @@ pub struct RunShell {
 /// Starts a command line that outlives the daemon, unless this run has been started before, and
 /// returns its progress. The node remembers a run for a month, even across reboots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RunOnce {
     pub run: Uuid,
     /// `None` only queries the progress.
@@ -32,6 +34,7 @@ pub struct RunOnce {
 
 /// The answer to [`RunOnce`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RunProgress {
     pub state: RunState,
     /// Whether the machine has booted since the command was started.
@@ -40,6 +43,7 @@ pub struct RunProgress {
 
 /// The state of a command started by [`RunOnce`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RunState {
     NotStarted,
@@ -52,6 +56,7 @@ pub enum RunState {
 
 /// Uploads a chunk of a file. After the last chunk, the file atomically replaces the existing one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PutFile {
     /// Absolute. Its directory must exist.
     pub path: String,
@@ -60,6 +65,7 @@ pub struct PutFile {
     /// The number of bytes in the earlier chunks.
     pub offset: u64,
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub bytes: Vec<u8>,
     /// The permissions of the file. Set only in the last chunk.
     pub mode: Option<u32>,

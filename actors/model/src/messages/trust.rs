@@ -12,6 +12,7 @@ use crate::ids::{HolderUuid, KeyGeneration, Revision};
 
 /// The kinds of certificates that a node stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum CertificateKind {
     /// The node's own certificate.
@@ -42,16 +43,19 @@ impl CertificateKind {
 
 /// Asks for a replacement of one of a node's certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CertificateRenew {
     pub kind: CertificateKind,
     /// Certificate signing request, DER. Only its public key is used.
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub csr: Vec<u8>,
 }
 
 /// Asks for a certificate for an operator on another machine. Only operators may send this, or a
 /// candidate that forwards it on their behalf.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CertificateIssue {
     /// Any but [`CertificateKind::Own`].
     pub kind: CertificateKind,
@@ -59,11 +63,13 @@ pub struct CertificateIssue {
     pub holder: String,
     /// Certificate request, DER.
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub csr: Vec<u8>,
 }
 
 /// Revokes an operator's certificate. It is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CertificateRevoke {
     /// The holder ID in the certificate.
     pub id: HolderUuid,
@@ -71,10 +77,12 @@ pub struct CertificateRevoke {
 
 /// Asks which certificates operators on other machines have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryCertificates {}
 
 /// A row in the answer to [`QueryCertificates`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CertificateRow {
     /// The holder ID in the certificate.
     pub id: HolderUuid,
@@ -84,6 +92,7 @@ pub struct CertificateRow {
 
 /// The answer to [`CertificateIssue`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OperatorCertificate {
     pub certificate: CertificateIssued,
     /// Where the master listens, `host:port`.
@@ -94,10 +103,12 @@ pub struct OperatorCertificate {
 
 /// Asks for the revocation list. Clients store it next to their certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryRevocationList {}
 
 /// A newly issued certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CertificateIssued {
     /// The chain, DER, leaf first.
     pub chain: Vec<Vec<u8>>,
@@ -107,10 +118,12 @@ pub struct CertificateIssued {
 /// Asks which CAs the cluster trusts. If a node asks over a connection that uses a certificate from
 /// the signing CA, that also proves that the node has renewed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryTrust {}
 
 /// The CAs that the cluster trusts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TrustView {
     /// The CA certificates, PEM.
     pub bundle: String,
@@ -122,13 +135,16 @@ pub struct TrustView {
 
 /// Asks for the cluster key, which opens the secrets in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterKeyFetch {}
 
 /// The only message that carries the cluster key. `Debug` omits the key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterKeyReply {
     pub generation: KeyGeneration,
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub key: Vec<u8>,
 }
 

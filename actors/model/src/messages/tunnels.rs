@@ -11,6 +11,7 @@ use crate::units::Millis;
 
 /// An open connection. It is closed if nobody reads it for a minute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TunnelId {
     /// The node that has the socket. It keeps it when the guest migrates.
     pub node: NodeUuid,
@@ -27,10 +28,12 @@ impl TunnelId {
 
 /// Connects to the VNC server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConnectDisplay {}
 
 /// A new connection to a VNC server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DisplayConnection {
     pub tunnel: TunnelId,
     /// Only with `one_time_password`.
@@ -39,6 +42,7 @@ pub struct DisplayConnection {
 
 /// Connects from the guest's node to a TCP port of the guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConnectGuest {
     pub port: u16,
     /// How long each of the guest's addresses is tried; at most ten seconds.
@@ -47,10 +51,12 @@ pub struct ConnectGuest {
 
 /// Asks how to log in to a running guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryLogin {}
 
 /// What an ssh client should know about a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Login {
     /// The account that cloud-init has given the keys, unless it is the image's own.
     pub user: Option<String>,
@@ -62,6 +68,7 @@ pub struct Login {
 
 /// Reads what the server has sent, waiting up to `wait` for data. The reply's offset is always 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReadTunnel {
     pub connection: u64,
     pub wait: Millis,
@@ -69,9 +76,11 @@ pub struct ReadTunnel {
 
 /// Sends bytes to the server. An empty write closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WriteTunnel {
     pub connection: u64,
     #[serde(with = "serde_bytes")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub bytes: Vec<u8>,
 }
 

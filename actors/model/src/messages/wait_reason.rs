@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// What a job waits for. Its `Display` completes the sentence "Job 7 is waiting for …".
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum WaitReason {
     /// Other jobs hold its locks. A client can look one of them up, and describe it here.

@@ -13,6 +13,7 @@ use crate::workflows::{
 
 /// Starts a workflow, unless an unfinished one conflicts with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StartWorkflow {
     /// A repeated request gets the same workflow.
     pub request: RequestId,
@@ -24,6 +25,7 @@ pub struct StartWorkflow {
 
 /// Asks what a workflow would do, without starting it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PreviewWorkflow {
     pub spec: WorkflowSpec,
 }
@@ -31,6 +33,7 @@ pub struct PreviewWorkflow {
 /// Resumes a rolling workflow with new options. It is refused unless the commands are the same, and
 /// the nodes include all that are not done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ContinueWorkflow {
     /// A repeated request changes nothing.
     pub request: RequestId,
@@ -41,6 +44,7 @@ pub struct ContinueWorkflow {
 
 /// Pauses, resumes or aborts a workflow. The reply comes once the request is in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ControlWorkflow {
     /// A repeated request changes nothing.
     pub request: RequestId,
@@ -50,16 +54,19 @@ pub struct ControlWorkflow {
 
 /// Lists all workflows that the cluster remembers, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ListWorkflows {}
 
 /// Asks for the whole record of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryWorkflow {
     pub workflow: WorkflowId,
 }
 
 /// Waits until a workflow differs from what the client already knows, for at most `wait`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WaitWorkflow {
     pub workflow: WorkflowId,
     /// The serial of the workflow that the client knows.
@@ -72,6 +79,7 @@ pub struct WaitWorkflow {
 
 /// The answer to [`WaitWorkflow`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkflowUpdate {
     pub summary: WorkflowSummary,
     /// The new entries. The oldest ones are missing if the log has dropped them.

@@ -247,6 +247,14 @@ macro_rules! opcodes {
             }
         }
 
+        /// Calls a generic function with the type and the id of each opcode, and lists the results.
+        #[macro_export]
+        macro_rules! map_opcodes {
+            ($dollar function:ident) => {
+                vec![$($dollar function::<$crate::opcodes::$name>($op_id)),*]
+            };
+        }
+
         /// Evaluates an expression on the parameters of an `&OpCode`, whichever it is.
         #[macro_export]
         macro_rules! on_opcode {

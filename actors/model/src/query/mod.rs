@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of object that a query lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Resource {
     Instance,
@@ -69,6 +70,7 @@ impl Resource {
 
 /// The type of a column, which determines how its values are formatted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum FieldKind {
     /// Printed verbatim.
@@ -89,6 +91,7 @@ pub enum FieldKind {
 
 /// The definition of a column.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FieldDef {
     /// The name that queries use.
     pub name: String,
@@ -112,6 +115,7 @@ impl FieldDef {
 
 /// A value in a table, or the reason why it is missing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Cell {
     Value(serde_json::Value),
@@ -149,6 +153,7 @@ pub const QUERY_FIELDS_MAX: usize = 1_000;
 
 /// The start of the next page of a table that does not fit into one response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum TableCursor {
     /// Start at this row index. In a query by names, it is an index into the requested names.
@@ -159,6 +164,7 @@ pub enum TableCursor {
 
 /// The result of a query, or one page of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Table {
     /// The requested columns, in order.
     pub fields: Vec<FieldDef>,

@@ -36,6 +36,7 @@ pub const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request for a fact about a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum FactQuery {
     /// The node's resources.
@@ -185,6 +186,7 @@ impl FactQuery {
 
 /// The answer to a [`FactQuery`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Fact {
     /// Resources of the node.
@@ -408,6 +410,7 @@ typed_queries! {
 
 /// The parts of a node's network that a private network must not disturb.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NetworkSurvey {
     /// The destinations of its routes, without default routes, and its name servers.
     pub routes: Vec<Subnet>,
@@ -421,6 +424,7 @@ pub struct NetworkSurvey {
 
 /// The size of a disk on a node, and how much it could grow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskCapacity {
     /// The size, rounded down; `None` if the disk does not exist.
     pub size: Option<MiB>,
@@ -442,6 +446,7 @@ impl DiskCapacity {
 
 /// A running guest that can be migrated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MovableGuest {
     pub report: GuestReport,
     /// The versioned machine type that the guest was started with, which the target node must use
@@ -460,6 +465,7 @@ pub struct MovableGuest {
 
 /// The hypervisor versions that a running guest can migrate to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum CompatibleVersions {
     /// Only the version that runs the guest.

@@ -18,6 +18,7 @@ const N_SHARDS: u8 = 64;
 
 /// A hash of the content of a [`MemoryTable`]. It is the same on all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub struct Fingerprint(u64);
 
@@ -39,6 +40,7 @@ fn mix(value: u64) -> u64 {
 
 /// A memory size for each of some instances. It is encoded as a plain map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(from = "BTreeMap<InstanceUuid, MiB>", into = "BTreeMap<InstanceUuid, MiB>")]
 pub struct MemoryTable {
     /// The shards that are not empty.
@@ -67,6 +69,7 @@ fn shard_number(instance: InstanceUuid) -> u8 {
 
 /// The changes that turn one [`MemoryTable`] into another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemoryChanges {
     /// The table that the changes apply to.
     pub base: Fingerprint,

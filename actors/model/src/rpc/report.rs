@@ -21,6 +21,7 @@ use crate::verify::Problem;
 
 /// The measured resources of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeInfo {
     pub memory_total: MiB,
     /// Memory that is not assigned to guests. A guest's memory counts in full, even if untouched.
@@ -64,6 +65,7 @@ pub struct NodeInfo {
 
 /// The capacity of a storage pool on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PoolReport {
     pub template: DiskTemplate,
     /// A directory or a volume group.
@@ -156,6 +158,7 @@ impl GuestState {
 
 /// A guest as its hypervisor sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestReport {
     pub instance: InstanceUuid,
     /// The instance name, for guests that are not in the configuration.
@@ -181,6 +184,7 @@ pub struct GuestReport {
 /// A guest that exists, or may exist, but whose state the node cannot determine. It counts neither
 /// as running nor as gone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UnreadableGuest {
     pub instance: InstanceUuid,
     pub hypervisor: HypervisorKind,
@@ -190,6 +194,7 @@ pub struct UnreadableGuest {
 
 /// A change on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ReportEvent {
     /// A full report, which replaces all earlier ones. It is the first event on each connection.

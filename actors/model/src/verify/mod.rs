@@ -22,6 +22,7 @@ use crate::units::{MiB, Timestamp};
 
 /// The items that a node must check. The list is complete, because nodes store no configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HealthCheck {
     /// The hypervisors that must be usable. Empty for a node that runs no guests.
     pub hypervisors: Vec<HypervisorKind>,
@@ -58,6 +59,7 @@ pub struct HealthCheck {
 
 /// The result of a [`HealthCheck`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HealthReport {
     /// `None` without a usable shared directory.
     pub lock_test: Option<LockTest>,
@@ -94,6 +96,7 @@ pub struct HealthReport {
 
 /// How a disk differs from its record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum DiskDefect {
     /// The disk, or a part of it, does not exist.
@@ -106,6 +109,7 @@ pub enum DiskDefect {
 
 /// An error or a warning.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Problem {
     pub code: Code,
     /// False for a warning, which does not change the exit code.
@@ -121,6 +125,7 @@ pub struct Problem {
 
 /// An operation that a user interface can offer for a [`Problem`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Remedy {
     StartInstance,
@@ -155,6 +160,7 @@ impl Problem {
 
 /// A problem of one object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Finding {
     /// The name of the node, instance or group, depending on the code; empty for the cluster.
     pub object: String,
@@ -167,6 +173,7 @@ pub struct Finding {
 
 /// The results for the cluster configuration, or for one node group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VerifyReportPart {
     /// `None` for the cluster.
     pub group: Option<GroupName>,
@@ -184,6 +191,7 @@ pub struct VerifyReportPart {
 
 /// The health of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VerifyReport {
     /// The master's clock.
     pub now: Timestamp,
@@ -194,6 +202,7 @@ pub struct VerifyReport {
 /// The result of testing file locks in the shared directory: the locks of other nodes that a node
 /// saw after it took its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LockTest {
     /// The time of the test, by the node's clock.
     pub time: Timestamp,

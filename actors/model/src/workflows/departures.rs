@@ -30,6 +30,7 @@ pub enum StopPolicy {
 
 /// What happens to an instance when its primary node is emptied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Departure {
     Moves(GuestMove),
@@ -45,6 +46,7 @@ pub enum Departure {
 
 /// The move of an instance to another primary node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestMove {
     pub target: NodeName,
     pub method: MoveMethod,
@@ -55,6 +57,7 @@ pub struct GuestMove {
 
 /// What a move does to the guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum MoveMethod {
     /// It keeps running.
@@ -111,6 +114,7 @@ impl Departure {
 
 /// One line of a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedDeparture {
     pub instance: InstanceName,
     pub departure: Departure,

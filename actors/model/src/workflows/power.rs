@@ -72,6 +72,7 @@ pub enum PowerStage {
 
 /// What a power workflow would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PowerPreview {
     /// The machines that it would switch.
     pub machines: Vec<NodeName>,

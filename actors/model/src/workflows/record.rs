@@ -239,6 +239,7 @@ pub struct LoggedJob {
 
 /// A workflow without its details and its log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkflowSummary {
     pub id: WorkflowId,
     pub kind: WorkflowKind,

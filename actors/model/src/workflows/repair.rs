@@ -81,6 +81,7 @@ pub struct TagChange {
 
 /// What a pass would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RepairPreview {
     /// What it would log, and the jobs that it would submit.
     pub lines: Vec<String>,

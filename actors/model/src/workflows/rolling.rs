@@ -132,6 +132,7 @@ pub struct RoundNode {
 
 /// What a rolling workflow would do if nothing changed in the meantime.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RollingPreview {
     /// The names of the nodes of each round.
     pub rounds: Vec<Vec<String>>,

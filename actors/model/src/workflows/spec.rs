@@ -136,6 +136,7 @@ impl WorkflowProgress {
 
 /// What a workflow would do. Its variant matches the workflow's [`WorkflowSpec`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum WorkflowPreview {
     /// A plan of moves is its own preview.
@@ -150,6 +151,7 @@ pub enum WorkflowPreview {
 
 /// The kind of a workflow, as users see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum WorkflowKind {
     /// `hbal -X`.

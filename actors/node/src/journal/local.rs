@@ -25,6 +25,7 @@ use super::{Journal, JournalError};
 
 /// The last start of an instance on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LastStart {
     pub spec: GuestSpec,
     /// When the start began.

@@ -35,6 +35,7 @@ use group::GroupCommit;
 pub use group::QueuedWrite;
 pub use local::LastStart;
 pub use open::Medium;
+pub use tables::FORMAT;
 use tables::{StepKey, step_key};
 
 /// The state in which [`Journal::begin`] found a step.

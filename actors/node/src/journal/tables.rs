@@ -12,7 +12,7 @@ use super::JournalError;
 
 /// The file's format number. Raise it when a record could be misread. A new optional field needs no
 /// new number, because records have named fields.
-pub(super) const FORMAT: u64 = 1;
+pub const FORMAT: u64 = 1;
 
 /// Key of the format number in `meta`.
 pub(super) const META_FORMAT: &str = "format";

@@ -25,6 +25,7 @@ use crate::{LogicalUnit, wrong_state};
 
 /// The backup to create, and how the disks are read.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     id: BackupId,
     instance: Instance,

@@ -39,6 +39,7 @@ use crate::{
 
 /// Everything that the steps of an export need.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     instance: Instance,
     node: Node,

@@ -14,6 +14,7 @@ use crate::{LogicalUnit, one_stage};
 
 /// The exports that the nodes have reported.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     rows: Vec<ExportEntry>,
     /// A message for each node that could not be queried.

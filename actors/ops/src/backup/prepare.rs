@@ -25,6 +25,7 @@ use crate::{LogicalUnit, wrong_input, wrong_state};
 
 /// The offer to make or withdraw.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     instance: Instance,
     /// `None` withdraws the offer.

@@ -130,6 +130,7 @@ fn restored_identity(
 
 /// Everything that the steps of a restore need.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     node: NodeUuid,
     verify: RepositoryTask,

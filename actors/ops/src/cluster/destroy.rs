@@ -13,6 +13,7 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
 /// The plan of OP_CLUSTER_DESTROY.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The name of the master, which is the opcode's result.
     master: String,

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 /// The plan of an opcode that activates or deactivates the master IP.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     serial: Serial,
     settings: MasterIpSettings,

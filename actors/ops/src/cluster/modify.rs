@@ -32,6 +32,7 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
 
 /// The new configuration and the changes that follow from it.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The new configuration, still with the old serial.
     cluster: Box<Cluster>,

@@ -39,6 +39,7 @@ const NEW_KEY_NOTICE: &str =
 
 /// The nodes and certificate authorities that take part in a renewal.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The master, on which every step must succeed.
     master: Member,
@@ -57,6 +58,7 @@ pub struct Plan {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct Member {
     uuid: NodeUuid,
     name: NodeName,

@@ -24,6 +24,7 @@ use crate::{LogicalUnit, log_entry, one_stage, verify};
 
 /// The size corrections, and the lines that report them in the job log.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     changes: Vec<ConfigDelta>,
     lines: Vec<String>,

@@ -20,6 +20,7 @@ const HOOK: &str = "cluster-verify";
 
 /// The findings, and the hook scripts and fence agents that still have to run.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     lines: Vec<String>,
     is_good: bool,

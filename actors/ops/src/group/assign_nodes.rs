@@ -21,6 +21,7 @@ use crate::{LogicalUnit, format_names, node, one_stage, wrong_input, wrong_state
 
 /// The nodes to move, and their new group.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     group: GroupUuid,
     /// The named nodes that are not in the group yet.

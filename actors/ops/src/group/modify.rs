@@ -21,6 +21,7 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, log_entry, wrong
 
 /// The changed group, and lines for the job log about the instances that it affects.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The group with its new settings.
     group: NodeGroup,

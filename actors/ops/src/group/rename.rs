@@ -16,6 +16,7 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit};
 
 /// The group to rename.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     group: GroupUuid,
     old_name: GroupName,

@@ -21,6 +21,7 @@ use crate::{LogicalUnit, format_names, one_stage, wrong_state};
 
 /// The nodes between which an image is copied.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Distribution {
     /// Nodes that have the image, with their addresses.
     from: Vec<(NodeUuid, String)>,

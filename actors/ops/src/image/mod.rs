@@ -68,6 +68,7 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
 
 /// An image that is about to be created.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NewImage {
     uuid: ImageUuid,
     name: ImageName,

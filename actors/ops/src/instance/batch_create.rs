@@ -28,6 +28,7 @@ const INSTANCES_TO_PLACE_MAX: usize = 200;
 
 /// The creation jobs, and which instances could be placed.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     jobs: FollowUps,
     allocatable: Vec<InstanceName>,

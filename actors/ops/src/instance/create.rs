@@ -83,6 +83,7 @@ struct Creation {
 
 /// Everything that the steps of a creation need.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The new instance.
     instance: Instance,
@@ -115,6 +116,7 @@ pub struct Plan {
 
 /// How the instance gets into the configuration.
 #[derive(PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 enum Registration {
     Add,
     /// It is only a reservation, without disks.
@@ -361,8 +363,8 @@ impl Creation {
         let spare = starts.then(|| guest::check_memory(state, facts, node, &spec));
         let limit =
             |spare: MiB| MiB(gantry_engine::memory::reserved_memory(state, node.uuid).0 + spare.0);
-        // Other jobs can take the memory while the node lock is shared, or is released for a resync or
-        // a script.
+        // Other jobs can take the memory while the node lock is shared, or is released for a resync
+        // or a script.
         let is_unlocked = op.disks.is_empty()
             || instance.secondary.is_some()
             || scripts.is_some()

@@ -17,6 +17,7 @@ use crate::steps::guest;
 use crate::{LogicalUnit, adoption, wrong_state};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     instance: InstanceUuid,
     /// All steps before the one that records the owner.

@@ -34,6 +34,7 @@ use crate::steps::{guest, relocation, target_node};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, require_answer};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum Plan {
     /// The guest moves while it is running.
     Live(Box<Migration>),

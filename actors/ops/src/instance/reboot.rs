@@ -24,6 +24,7 @@ use crate::{Hook, HookEnv, HookStates, LogicalUnit, last_stage};
 
 /// The state of the guest before the reboot.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 enum PriorState {
     /// A guest that can be reset.
     Resettable,
@@ -36,6 +37,7 @@ enum PriorState {
 }
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The instance before the reboot.
     instance: Instance,

@@ -35,6 +35,7 @@ use crate::steps::{disk_damage, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, os, wrong_input};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The instance before the reinstallation.
     instance: Instance,

@@ -19,6 +19,7 @@ use crate::steps::guest::StrayGuest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The instance before the removal.
     instance: Instance,

@@ -52,6 +52,7 @@ pub(crate) fn change_disk_owner(
 }
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The instance before the rename.
     instance: Instance,

@@ -18,6 +18,7 @@ use crate::steps::guest::StrayGuest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, adoption};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The instance before the shutdown.
     instance: Instance,

@@ -14,6 +14,7 @@ use crate::{format_names, wrong_state};
 
 /// The plan of a snapshot opcode: the instance before the change, and the snapshot concerned.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotPlan {
     pub(crate) instance: Instance,
     pub(crate) snapshot: Snapshot,

@@ -24,6 +24,7 @@ use crate::steps::{cdrom, fence, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, adoption, first_stage, last_stage};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The guest, with its new epoch.
     spec: GuestSpec,

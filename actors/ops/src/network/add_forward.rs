@@ -20,6 +20,7 @@ use crate::{LogicalUnit, log_entry, one_stage, wrong_input, wrong_state};
 
 /// The network with the new forward and its old serial, and lines for the job log.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     network: Network,
     log_lines: Vec<String>,

@@ -41,6 +41,7 @@ const MTU_DEFAULT: u32 = 1_450;
 
 /// The plan for a new private network.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     network: Network,
     log_lines: Vec<String>,

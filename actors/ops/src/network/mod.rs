@@ -69,6 +69,7 @@ fn refuse_private(network: &Network, reason: &str) -> Result<(), Fault> {
 
 /// The plan for connecting a network to a node group, or disconnecting it.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Connection {
     network: Network,
     group: NodeGroup,

@@ -19,6 +19,7 @@ pub use self::readd::check_readd;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The new node. `None` if it has already joined with this key, or is being re-added.
     node: Option<Node>,

@@ -19,6 +19,7 @@ use crate::steps::guest;
 
 /// The storage units that the nodes reported.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     kind: StorageKind,
     units: Vec<(NodeName, StorageUnit)>,

@@ -38,6 +38,7 @@ use crate::steps::parameters::merge_states;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage, require_answer};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     node: NodeUuid,
     serial: Serial,

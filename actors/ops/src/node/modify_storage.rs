@@ -21,6 +21,7 @@ const ALLOCATABLE: &str = "allocatable";
 
 /// The node that has the device.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     node: NodeUuid,
 }

@@ -38,6 +38,7 @@ const POLL_INTERVAL: Millis = Millis(3_000);
 
 /// The machines to operate on, in order.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The node that runs the helper.
     master: NodeUuid,
@@ -45,6 +46,7 @@ pub struct Plan {
 }
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct Machine {
     node: NodeUuid,
     name: NodeName,

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 /// The nodes to promote, as stored in plans.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct Promotions(Vec<(NodeUuid, NodeName)>);
 
 impl Promotions {

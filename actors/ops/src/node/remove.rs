@@ -18,6 +18,7 @@ use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
 /// The node to remove, and the effects of its removal.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     node: NodeUuid,
     /// The nodes that become candidates in its place.

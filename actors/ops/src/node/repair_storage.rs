@@ -28,6 +28,7 @@ use crate::{LogicalUnit, one_stage, require_answer};
 
 /// The node to repair, and the data that the repair removes.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     node: NodeUuid,
     /// The display names of the logical volumes that are removed.

@@ -35,6 +35,7 @@ const FIELDS: [&str; 11] = [
 
 /// The result of the query.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     rows: Vec<Vec<Value>>,
     /// The errors of the nodes that could not be queried.

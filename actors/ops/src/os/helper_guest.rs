@@ -20,6 +20,7 @@ use crate::{require_answer, wrong_input, wrong_state};
 
 /// One run of a helper guest. It has its own epoch.
 #[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct HelperGuest {
     node: NodeUuid,
     call: InstanceRunHelper,

@@ -88,6 +88,7 @@ pub(super) fn check_defaults(
 
 /// The scripts of an instance's OS, ready to run on its primary node.
 #[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) struct OsScripts {
     node: NodeUuid,
     /// The call that runs the `create` script.

@@ -28,6 +28,7 @@ use crate::{LogicalUnit, master, one_stage, wrong_input};
 
 /// The settings to store, and the work that must succeed first.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// For a key change: the old settings, with the new key as a pending one. They are stored
     /// first and never rolled back, because even a task that fails may have changed the key.

@@ -129,6 +129,7 @@ pub(super) fn locks_with_instance(
 
 /// A long-running repository operation on a node. Each progress report starts another step.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RepositoryTask {
     node: NodeUuid,
     name: String,

@@ -10,6 +10,7 @@ use crate::log_entry;
 
 /// The jobs to submit.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FollowUps {
     pub(crate) jobs: Vec<NewJob>,
     /// Lines for the job log.

@@ -20,9 +20,11 @@ use crate::wrong_state;
 
 /// The unfinished growths of an instance.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct PendingGrowths(Vec<PendingGrowth>);
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct PendingGrowth {
     disk: Disk,
     node: NodeUuid,

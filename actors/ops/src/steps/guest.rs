@@ -271,6 +271,7 @@ pub(crate) fn other_node_queries(
 
 /// A guest of the instance on a node other than its primary node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct StrayGuest {
     node: NodeUuid,
     node_name: NodeName,

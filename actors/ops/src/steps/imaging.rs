@@ -21,6 +21,7 @@ use crate::{format_names, require_answer, wrong_input, wrong_state};
 pub(crate) const SOURCES_MAX: usize = 8;
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) enum InstallImage {
     File(String),
     /// A cluster image, with the steps that fetch it to the node.

@@ -35,6 +35,7 @@ pub(crate) fn check_usable(node: &Node) -> Result<(), Fault> {
 
 /// The replicas of an instance's disks on one node.
 #[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct Replicas {
     node: NodeUuid,
     volumes: Vec<Volume>,

@@ -169,6 +169,7 @@ pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl MoveOpcode) -> HookEnv
 
 /// The plan of a failover.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FailoverPlan {
     /// The instance before the failover.
     instance: Instance,

@@ -19,6 +19,7 @@ use crate::{LogicalUnit, one_stage};
 
 /// The result of the query.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     rows: Vec<Vec<Value>>,
     /// The errors of the nodes that could not be queried.

@@ -18,6 +18,7 @@ use crate::steps::guest;
 
 /// The object whose tags change.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     object: TagOwner,
 }

@@ -16,6 +16,7 @@ use crate::{LogicalUnit, one_stage, require_answer};
 
 /// Where to wait.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The nodes to wait on, in order.
     nodes: Vec<NodeUuid>,

@@ -13,6 +13,7 @@ use crate::{LogicalUnit, one_stage};
 
 /// The note that the job returns as its result.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     note: String,
 }

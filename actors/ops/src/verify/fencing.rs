@@ -16,6 +16,7 @@ use super::{CheckDepth, Findings, Scope};
 
 /// A request of `verify --live` to the controller of a running node.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct ControllerProbe {
     master: NodeUuid,
     call: NodeOob,

@@ -326,9 +326,9 @@ mod tests {
     #[test]
     fn runnable_actor_without_progress_has_lost_a_wakeup() {
         let mut detector = LostWakeupDetector::default();
-        assert_eq!(detector.check([(1, 5), (2, 5), (3, 5)].into()), []);
+        assert!(detector.check([(1, 5), (2, 5), (3, 5)].into()).is_empty());
         assert_eq!(detector.check([(1, 5), (2, 6), (4, 5)].into()), [1]);
-        assert_eq!(detector.check([(2, 7)].into()), []);
+        assert!(detector.check([(2, 7)].into()).is_empty());
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// Asks a job's proxy on the master to commit facts. The reply is a revision that includes them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CommitHosted {
     pub attempt: JobAttempt,
     pub facts: Vec<JobFact>,

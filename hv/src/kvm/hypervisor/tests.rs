@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use gantry_model::formats::Version;
 use gantry_model::ids::RunEpoch;
 use gantry_model::names::InstanceName;
 use gantry_model::units::MiB;
@@ -34,6 +35,7 @@ fn record(n: u128) -> GuestRecord {
         metadata: None,
     };
     GuestRecord {
+        version: Version,
         spec,
         accelerator: Accelerator::Tcg,
         notes: Vec::new(),

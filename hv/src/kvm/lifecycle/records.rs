@@ -14,6 +14,7 @@ use gantry_host::fs::durable;
 use gantry_host::{ProcessIdentity, find_argument_values, find_by_arguments, was_started_with};
 use gantry_model::config::GuestSpec;
 use gantry_model::config::running::GuestSettings;
+use gantry_model::formats::Version;
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::params::{HypervisorKind, RebootBehavior};
 use gantry_model::rpc::report::{GuestReport, GuestState};
@@ -26,6 +27,9 @@ use crate::kvm::cmdline::{Accelerator, kvm_params};
 use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::run_as::Isolation;
 
+/// The version of a guest's records. Guests outlive an upgrade, so a new field needs a default.
+pub(crate) const RECORD_VERSION: u32 = 1;
+
 /// Limit on how much of QEMU's log an error quotes.
 const LOG_TAIL_BYTES: u64 = 2048;
 
@@ -34,7 +38,10 @@ pub(crate) const MARKER_ENV_VAR: &str = "GANTRY_GUEST";
 
 /// The durable record of one start of a guest, for recovery after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestRecord {
+    /// The version of the records in this file.
+    pub version: Version<RECORD_VERSION>,
     /// The guest's spec, including later hotplug changes.
     pub spec: GuestSpec,
     /// The accelerator that the guest runs with.
@@ -60,6 +67,7 @@ pub struct GuestRecord {
 
 /// The state of operations on a running guest's disks. Each is recorded before QEMU is told.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskOperations {
     /// The disks that are being copied, with the ids of their copies.
     pub(crate) copies: BTreeMap<DiskUuid, Uuid>,
@@ -101,6 +109,7 @@ impl GuestRecord {
 
 /// The record of a guest's exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct ExitRecord {
     /// The epoch in which the guest was started.
     pub(crate) epoch: RunEpoch,
@@ -112,6 +121,7 @@ pub(crate) struct ExitRecord {
 
 /// The record of a guest's last reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct ResetRecord {
     /// Identifies the reboot that requested the reset.
     pub(crate) mark: Uuid,

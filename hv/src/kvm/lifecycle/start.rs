@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gantry_host::{CommandError, ProcessIdentity};
 use gantry_model::config::GuestSpec;
+use gantry_model::formats::Version;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::{KvmFlag, KvmParams, SecurityModel};
 use tokio::net::UnixStream;
@@ -370,6 +371,7 @@ impl PreparedStart {
     pub(crate) fn record(&self, spec: &GuestSpec) -> GuestRecord {
         let Preflight { probed, nic_plan, .. } = &self.preflight;
         GuestRecord {
+            version: Version,
             spec: spec.clone(),
             accelerator: probed.accelerator,
             notes: probed

@@ -39,6 +39,7 @@ const SECCOMP_OPTIONS: &str = "on,obsolete=deny,resourcecontrol=deny";
 
 /// The privileges that a running QEMU has dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Isolation {
     /// The user that QEMU runs as, unless it is the daemon's user.
     pub(crate) uid: Option<u32>,

@@ -177,6 +177,7 @@ mod tests {
             metadata: None,
         };
         let record = GuestRecord {
+            version: gantry_model::formats::Version,
             spec,
             accelerator: crate::kvm::Accelerator::Tcg,
             notes: Vec::new(),

@@ -9,6 +9,7 @@ use crate::units::{MiB, Timestamp};
 
 /// What is wrong with a disk, as one of its nodes sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskProblem {
     /// Its storage on this node is missing or has failed.

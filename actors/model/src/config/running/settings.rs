@@ -24,6 +24,7 @@ const SEPARATE_FIELDS: [&str; 3] = ["hvparams", "disks", "nics"];
 
 /// The settings of a guest that change only when it restarts. They contain no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestSettings {
     guest: Values,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -34,6 +35,7 @@ pub struct GuestSettings {
 
 /// A setting in which a running guest differs from its configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PendingChange {
     /// Such as `be/vcpus`, `hv/acpi`, `disk/1` or `nic/0/mac`. A device that is not configured any
     /// more has its UUID instead of an index.
@@ -222,6 +224,7 @@ fn compare_devices(
 /// Lines of the form `name=value`. The master keeps them for every guest, and a map would take
 /// several times as much memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub(super) struct Values(String);
 

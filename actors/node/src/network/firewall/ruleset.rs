@@ -107,8 +107,8 @@ impl<'a> Table<'a> {
     }
 
     fn add_antispoof(&mut self, tap: &str, nic: &Nic) {
-        let mac_text = nic.mac;
-        self.add_element("macs", format!("\"{tap}\" . {mac_text}"));
+        let mac = nic.mac;
+        self.add_element("macs", format!("\"{tap}\" . {mac}"));
         if nic.firewall.antispoof != Some(AntiSpoof::Ip) {
             self.add_element("antispoof", format!("\"{tap}\" : goto check_mac"));
             return;

@@ -32,6 +32,7 @@ use crate::{LogicalUnit, wrong_input, wrong_state};
 
 /// Everything that the steps of a drill need.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     creation: super::Plan,
     boot: InstanceAwaitBoot,

@@ -52,6 +52,7 @@ pub(super) enum Source {
 
 /// What the steps need to know about a [`Source`].
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) enum Content {
     Empty,
     Install(Option<Box<InstallImage>>),

@@ -25,6 +25,7 @@ const NOT_CONNECTED: &str = " - WARNING: The replicas are not connected. They tr
                              `activate-disks --wait-for-sync` shows whether they can";
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     instance: Instance,
     primary: NodeName,

@@ -32,6 +32,7 @@ use crate::steps::{growth, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, require_answer};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The instance before the change.
     instance: Instance,

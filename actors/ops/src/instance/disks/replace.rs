@@ -34,6 +34,7 @@ use crate::{
 };
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The instance before the change, with the real sizes of its disks.
     instance: Instance,
@@ -43,6 +44,7 @@ pub struct Plan {
 }
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 enum Replacement {
     Nothing,
     /// These replicas get new storage on their node.

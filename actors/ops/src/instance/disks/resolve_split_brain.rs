@@ -20,6 +20,7 @@ use crate::steps::{guest, replica_checks};
 use crate::{LogicalUnit, node, require_answer, wrong_input, wrong_state};
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Plan {
     instance: Instance,
     survivor: NodeUuid,

@@ -25,6 +25,7 @@ use crate::steps::{guest, mirror};
 
 /// The plan of `gnt-instance migrate --cleanup`.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CleanUp {
     /// The instance as currently configured.
     instance: Instance,

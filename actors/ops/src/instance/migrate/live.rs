@@ -35,6 +35,7 @@ use crate::steps::{cdrom, guest, mirror};
 
 /// The plan of a migration.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Migration {
     /// The instance before the migration.
     instance: Instance,

@@ -22,6 +22,7 @@ use crate::steps::{cdrom, guest};
 
 /// One change to the running guest.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) struct HotplugChange {
     /// A name such as `disk/1`, with the device's index after the change or before its removal.
     device: String,

@@ -22,6 +22,7 @@ use super::check_addresses;
 
 /// The plan for re-adding a node.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) struct ReaddPlan {
     node: NodeUuid,
     /// The node's previous role.

@@ -28,6 +28,7 @@ const NAMES_MAX: usize = 5;
 
 /// A stale guest, whose instance has moved to another node or was removed.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) struct StaleGuest {
     /// The instance's name.
     name: String,

@@ -36,6 +36,7 @@ pub(crate) struct Backup {
 
 /// The restore of a backup that was found.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct Restore {
     repository: Repository,
     instance: InstanceName,

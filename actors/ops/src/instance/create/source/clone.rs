@@ -42,6 +42,7 @@ pub(crate) struct CloneSource {
 
 /// What the content is read from.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 enum Origin {
     /// The disks of a stopped guest.
     Disks,
@@ -55,6 +56,7 @@ enum Origin {
 
 /// How the disks of a clone are filled.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct Filling {
     /// The source, with only the disks that are cloned.
     source: Instance,

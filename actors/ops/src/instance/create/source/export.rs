@@ -34,6 +34,7 @@ pub(crate) struct Export {
 
 /// The import of an export that was found.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct Import {
     pub(super) dumps: Dumps,
     stamp: u64,
@@ -43,6 +44,7 @@ pub(crate) struct Import {
 
 /// Where the content of each disk was found.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) struct Dumps {
     pub(super) node: Node,
     pub(super) path: String,
@@ -88,7 +90,8 @@ impl Export {
             [] => {
                 let on_node = self.node.as_ref().map(|name| format!(" on node {name}"));
                 let text = format!(
-                    "there is no export {path}{}; `gnt-backup list` shows all, and --src-dir names one",
+                    "there is no export {path}{}; `gnt-backup list` shows all, and --src-dir \
+                     names one",
                     on_node.unwrap_or_default()
                 );
                 Err(Fault::new(

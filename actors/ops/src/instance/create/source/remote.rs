@@ -21,6 +21,7 @@ pub(crate) struct Remote(pub(super) PrivateParams);
 
 /// The transfer of the offered disks.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct Move {
     dumps: Dumps,
     handshake: PrivateParams,

@@ -1,0 +1,69 @@
+//! The formats that outlive an upgrade: their versions, and their schemas for the lock test.
+
+use serde::{Deserialize, Serialize};
+
+/// The version field of a stored record. Reading fails unless it has the value `N`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(try_from = "u32", into = "u32")]
+pub struct Version<const N: u32>;
+
+impl<const N: u32> TryFrom<u32> for Version<N> {
+    type Error = String;
+
+    fn try_from(found: u32) -> Result<Self, String> {
+        let unknown = || format!("it has version {found}, but this Gantry only reads version {N}");
+        (found == N).then_some(Self).ok_or_else(unknown)
+    }
+}
+
+impl<const N: u32> From<Version<N>> for u32 {
+    fn from(_: Version<N>) -> Self {
+        N
+    }
+}
+
+#[cfg(feature = "schema")]
+pub use schemars::JsonSchema as HasSchema;
+
+/// A bound for types whose schema is locked. It requires nothing outside that test.
+#[cfg(not(feature = "schema"))]
+pub trait HasSchema {}
+
+#[cfg(not(feature = "schema"))]
+impl<T> HasSchema for T {}
+
+/// A format that `tests/it/schema` locks.
+#[cfg(feature = "schema")]
+pub struct Format {
+    pub name: String,
+    pub version: u32,
+    pub schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
+}
+
+#[cfg(feature = "schema")]
+impl Format {
+    /// The format of a type.
+    pub fn of<T: HasSchema>(name: impl Into<String>, version: u32) -> Self {
+        Self { name: name.into(), version, schema: schemars::SchemaGenerator::subschema_for::<T> }
+    }
+
+    /// The format of a message and its reply. One that must change gets a new wire name, so its
+    /// version is always 1.
+    #[must_use]
+    pub fn of_message<M: gantry_wire::Message<Reply: HasSchema> + HasSchema>() -> Self {
+        Self::of::<(M, M::Reply)>(format!("message/{}", M::WIRE_NAME), 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_of_another_version_is_refused() {
+        assert_eq!(serde_json::to_string(&Version::<1>).expect("JSON"), "1");
+        let error = serde_json::from_str::<Version<1>>("2").expect_err("another version");
+        assert_eq!(error.to_string(), "it has version 2, but this Gantry only reads version 1");
+    }
+}
