@@ -8,6 +8,8 @@
 //! To add an opcode, add a line to the opcode table. This crate then fails to build until the
 //! opcode implements [`LogicalUnit`].
 
+#![expect(unnameable_types, reason = "only its logical unit reads a plan")]
+
 mod adoption;
 mod backup;
 mod cluster;

@@ -4,6 +4,8 @@
 //! `--json` prints a single document. The algorithms are in `gantry-placement`; this crate handles
 //! input and output.
 
+#![expect(unnameable_types, reason = "only clap builds the arguments")]
+
 mod arguments;
 mod chart;
 mod commands;

@@ -113,6 +113,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "gantry-embed",
         &[
             "gantry-model",
+            "gantry-engine",
+            "gantry-store",
+            "gantry-master",
+            "gantry-node",
             "gantry-daemon",
             "gantry-runtime",
             "gantry-link",
@@ -256,6 +260,20 @@ fn an_embedder_compiles_neither_the_command_line_nor_the_gateway() {
         let name = package.name.to_string();
         let is_unwanted = folders.iter().any(|folder| package.manifest_path.starts_with(folder));
         assert!(!is_unwanted || !reached.contains(name.as_str()), "an embedder compiles {name}");
+    }
+}
+
+/// The lint `unnameable_types` checks the same within each crate.
+#[test]
+fn an_embedder_can_name_the_types_that_the_client_and_the_daemon_use() {
+    let imports = read_dependencies();
+    let exports = include_str!("../../../actors/embed/src/lib.rs");
+    for package in ["gantry-embed", "gantry-client", "gantry-runtime", "gantry-daemon"] {
+        for name in imports[package].iter().filter_map(|name| name.strip_prefix("gantry-")) {
+            // Only private functions send HTTP requests.
+            let is_exported = exports.contains(&format!("pub use gantry_{name} as {name};"));
+            assert!(is_exported || name == "http", "{package} uses gantry-{name}");
+        }
     }
 }
 
