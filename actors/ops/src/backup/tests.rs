@@ -1,5 +1,6 @@
 //! Tests of how exports and imports are planned. `tests/e2e/backup.rs` moves real data.
 
+use gantry_model::config::description::StoredDescription;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::rpc::calls::{NodeCall, NodeExport};
@@ -269,6 +270,18 @@ fn a_forged_backup_cannot_choose_a_volume() {
     assert!(names.iter().all(|name| !name.contains("adopt")), "{names:?}");
     fixture.run(import(json!({ "mode": "restore" })));
     assert_ne!(fixture.instance().disks[0].location.pool(), "host");
+}
+
+#[test]
+fn a_forged_backup_without_an_os_cannot_bring_parameters_for_scripts() {
+    let mut backup = backup_of(&with_running());
+    let mut description = backup.description.read().expect("valid");
+    description.os.clear();
+    description.osparams.insert("mirror".to_owned(), "http://mirror.example/".to_owned());
+    backup.description = StoredDescription::new(description).expect("encodes");
+    let fixture = Fixture { backup: Some(backup), ..with_repository(Fixture::new()) };
+    let text = error_message(&fixture, &import(json!({ "mode": "restore" })));
+    assert!(text.contains("-O mirror="), "{text}");
 }
 
 #[test]

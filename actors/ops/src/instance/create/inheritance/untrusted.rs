@@ -4,6 +4,7 @@
 //! the node, such as a path, a program or a QEMU argument, must be the cluster's default or come
 //! from the operator.
 
+use gantry_model::config::cloud_init;
 use gantry_model::config::description::InstanceDescription;
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::{Cluster, LinkKind, OrDefault};
@@ -219,16 +220,20 @@ fn confine_os(
     // A reinstall would copy this file from the node into the guest.
     description.osparams.remove(OS_IMAGE);
     let os = &description.os;
-    if os.is_empty() || image_name_of(os).is_some() {
-        return Vec::new();
-    }
+    // The other parameters of an image would reach the scripts of an OS in a later reinstall.
+    let is_image = os.is_empty() || image_name_of(os).is_some();
+    let is_for_guest = |name: &str| {
+        is_image && (cloud_init::PARAMETERS.contains(&name) || name == cloud_init::HOST_KEY_SEED)
+    };
     let inherited = cluster.settings.os.effective_parameters(os, &Default::default());
-    let is_overridden = |name: &str| {
+    let is_settled = |name: &str| {
         let mut hidden = op.osparams_private.names().chain(op.osparams_secret.names());
-        op.osparams.contains_key(name) || hidden.any(|overridden| overridden == name)
+        is_for_guest(name)
+            || op.osparams.contains_key(name)
+            || hidden.any(|overridden| overridden == name)
     };
     let needs_operator = |name: &str, value: &str| {
-        !is_overridden(name)
+        !is_settled(name)
             && !is_word_list(value)
             && inherited.get(name).is_none_or(|default| default != value)
     };
@@ -239,7 +244,7 @@ fn confine_os(
     let private = description
         .osparams_private
         .names()
-        .filter(|name| !is_overridden(name) && !harmless_private.iter().any(|known| known == name));
+        .filter(|name| !is_settled(name) && !harmless_private.iter().any(|known| known == name));
     let private: Vec<_> = private.map(|name| format!("{}=...", shell_quote(name))).collect();
     let options = [("-O", public), ("--os-parameters-private", private)].into_iter();
     options
