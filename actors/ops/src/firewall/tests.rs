@@ -246,6 +246,20 @@ fn a_backup_contains_the_firewall_settings() {
 }
 
 #[test]
+fn only_a_signed_backup_keeps_antispoof_off_for_a_new_address() {
+    for (is_signed, expected) in [(true, "off"), (false, "ip")] {
+        let mut fixture = with_repository(with_disks());
+        fixture.run(modify_nic(json!({ "antispoof": "off", "firewall": "none" })));
+        let mut backup = crate::samples::backups::backup_of(&fixture);
+        backup.is_signed = is_signed;
+        let mut fixture =
+            Fixture { backup: Some(backup), ..with_repository(with_network(Fixture::new())) };
+        fixture.run(import(json!({ "mode": "restore", "nics": [{ "ip": "pool" }] })));
+        assert_eq!(json!(fixture.instance().nics[0].firewall.antispoof), expected);
+    }
+}
+
+#[test]
 fn a_filtered_nic_is_not_switched_to_open_vswitch() {
     let connection = json!({
         "network_name": "net1", "group_name": "default", "replace": true,

@@ -25,6 +25,10 @@ pub(super) fn inherit(
     for (index, nic) in described.iter().enumerate() {
         let own = requested.nics.get(index).cloned().unwrap_or_default();
         let mut inherited = nic.request.clone();
+        // Only a trusted description may keep a new address from the pool unprotected.
+        inherited
+            .antispoof
+            .take_if(|antispoof| *antispoof == AntiSpoof::Off && !original.is_trusted);
         if original.relation != Relation::Clone {
             inherited = adapt_to_cluster(inherited, requested, cluster);
         }
@@ -42,8 +46,6 @@ pub(super) fn inherit(
 }
 
 fn adapt_to_cluster(mut nic: NicRequest, op: &InstanceCreate, cluster: &Cluster) -> NicRequest {
-    // A description may add protection, but must not turn off that of an address from a pool.
-    nic.antispoof.take_if(|antispoof| *antispoof == AntiSpoof::Off);
     if nic.network.is_some() {
         // Nothing depends on this NIC's address, and the target cluster uses the same range.
         if nic.is_for_communication() {
