@@ -194,6 +194,11 @@ pub(super) fn status_fault(
     let on_primary = guest_report(state, live, instance).ok().flatten();
     if !others.is_empty() {
         Some(format!("it runs on {}", others.join(" and ")))
+    } else if on_primary.is_some_and(|guest| guest.state == GuestState::Paused)
+        && is_busy(state, instance)
+    {
+        // A snapshot or a backup pauses the guest, and resumes it.
+        Some("it is paused while a job works on it".to_owned())
     } else if let Some(reason) = on_primary.and_then(|guest| describe_pause(guest.state)) {
         Some(reason.to_owned())
     } else if is_down(state, live, instance) {
