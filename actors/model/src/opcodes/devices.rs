@@ -120,7 +120,7 @@ as_text!(IpChoice);
 device_options! {
     options {
         /// The MAC address; `auto` and `generate` ask for a generated one.
-        mac: String = "auto, generate, or an address such as aa:00:00:12:34:56";
+        mac: String = "auto, generate, or a unicast address such as aa:00:00:12:34:56";
         /// The IP address; `pool` takes the lowest free address of the network, and `auto` the one
         /// that the instance's name resolves to.
         ip: IpChoice = "an IP address, pool, auto or none";

@@ -45,7 +45,8 @@ pub(crate) struct Args {
     /// Copy the definition of this instance; other options override it
     ///
     /// The new instance gets the same parameters, OS image, tags, and kinds of disks and
-    /// interfaces, but not its data, addresses or private parameters.
+    /// interfaces, but not its data, addresses, private parameters or settings such as the project
+    /// and rate limits. --disk and --net replace all of its disks or interfaces.
     #[arg(long, value_name = "INSTANCE")]
     like: Option<InstanceName>,
     /// Operating system to install, as in `gantry os list`, or image:NAME
@@ -88,9 +89,10 @@ pub(crate) struct Args {
 const NET_HELP: &str = "Add network interface N\n\nWithout --net, a new instance gets one \
     interface with the cluster's defaults, and an imported one those of its export.";
 
-const DISK_HELP: &str = "Create disk N with size=SIZE and, optionally, mode=ro|rw\n\nWith template \
-    plain, adopt=VOLUME instead of size= turns an existing LVM volume into a disk and keeps its \
-    data. The volume is renamed and must not be in use.\n\nTemplates rbd and ext take \
+const DISK_HELP: &str = "Create disk N with size=SIZE and, optionally, mode=ro|rw\n\nKVM has no \
+    read-only disks. With template plain, adopt=VOLUME instead of size= turns an existing LVM \
+    volume into a disk and keeps its data. The volume is renamed and must not be in \
+    use.\n\nTemplates rbd and ext take \
     access=userspace, and ext takes provider=NAME with its parameters.";
 
 fn template_help() -> String {

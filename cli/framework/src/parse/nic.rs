@@ -125,7 +125,7 @@ fn parse_mac_option(text: &str) -> Result<Option<String>, ParseError> {
     match text {
         "auto" | "generate" => Ok(None),
         text => text.parse().map(|mac: MacAddress| Some(mac.to_string())).map_err(|_| {
-            let expected = "auto, generate, or an address such as aa:00:00:12:34:56";
+            let expected = "auto, generate, or a unicast address such as aa:00:00:12:34:56";
             ParseError::new("interface mac", text, expected)
         }),
     }
