@@ -62,6 +62,17 @@ impl Run<'_> {
             let command =
                 Command { is_job: false, is_live: true, ..Command::new(line.clone(), |_| {}) };
             self.run_with_crash(command, rng.usize(1..=3), rng.u64(..))?;
+            // The command refuses a node whose new daemon has not reported yet.
+            for _ in 0..10 {
+                if !self
+                    .site
+                    .run(&format!("node maintain --plan {node}"))
+                    .mentions("does not answer")
+                {
+                    break;
+                }
+                self.query("debug delay 1")?;
+            }
         }
         // After a crash, it must be enough to repeat the command.
         self.gantry(&line)?;
