@@ -102,7 +102,8 @@ pub struct NodeStorageConfig<'a> {
 /// # Errors
 /// If a directory in `config` cannot be used.
 pub fn built_in_backends(config: NodeStorageConfig<'_>) -> Result<StorageRegistry, StorageError> {
-    let (runner, pool) = (Arc::new(RealRunner), Arc::new(Pool));
+    let runner = Arc::new(RealRunner);
+    let pool = Arc::new(Pool);
     let allowed = config.allowed_paths;
     let files = FileStorage::new(config.file_dir, pool.clone())?
         .with_allowed_paths(allowed.clone())

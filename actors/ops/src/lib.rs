@@ -374,7 +374,8 @@ fn decode_plan<'a>(
 pub fn plan_formats() -> Vec<gantry_model::formats::Format> {
     fn format_of<U: LogicalUnit>(op_id: &str) -> gantry_model::formats::Format {
         // The schema is inline, because most of these types have the same name.
-        let (name, schema) = (format!("plan/{op_id}"), U::Plan::json_schema);
+        let schema = U::Plan::json_schema;
+        let name = format!("plan/{op_id}");
         gantry_model::formats::Format { name, version: gantry_engine::state::STATE_LEVEL, schema }
     }
     gantry_model::map_opcodes!(format_of)

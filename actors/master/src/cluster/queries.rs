@@ -108,8 +108,9 @@ impl ClusterActor {
         if message.at.is_none() && message.names.len() == 1 {
             return reply.send(get_instances(&state, &self.observed, &message));
         }
-        let (context, observed, at) =
-            (self.context.clone(), Arc::clone(&self.observed), message.at);
+        let context = self.context.clone();
+        let observed = Arc::clone(&self.observed);
+        let at = message.at;
         let reading = async move {
             let Some(revision) = at else { return Ok((ClusterState::clone(&state), observed)) };
             let (past, _) =

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use gantry_engine::query::{ObservedState, instance_details};
 use gantry_engine::state::ClusterState;
 use gantry_model::compat;
-use gantry_model::config::{AdminState, Disk, Instance, MirrorState, ReplicaProblem};
+use gantry_model::config::{AdminState, Disk, Instance, MirrorState, NicParams, ReplicaProblem};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::messages::{NicDetails, os_label};
@@ -101,7 +101,7 @@ fn describe_instance(
         .for_each(|own| own.retain(|_, value| !value.is_null()));
     let nics = details.nics.iter().map(|NicDetails { config: nic, params, network, .. }| {
         let name = network.as_ref().map(|name| json!({ "name": name }));
-        let (mode, link, vlan) = (params.mode, &params.link, &params.vlan);
+        let NicParams { mode, link, vlan } = params;
         json!([nic.name, nic.uuid, nic.ip, nic.mac, mode, link, vlan, nic.network, name])
     });
     let mut info = json!({

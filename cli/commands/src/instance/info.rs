@@ -90,7 +90,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let answers: Vec<_> =
         futures_util::stream::iter(queries).buffered(CONCURRENT_AGENT_QUERIES).collect().await;
     let replicas = ReplicaStatuses::query(ctx, &instances).await?;
-    let (now, zone) = ((ctx.io.now)(), (ctx.io.time_zone)());
+    let now = (ctx.io.now)();
+    let zone = (ctx.io.time_zone)();
     let mut trees = Vec::new();
     for (instance, addresses) in instances.iter().zip(answers) {
         trees.push(instance_info(instance, args.is_static, &replicas, addresses, now, &zone));

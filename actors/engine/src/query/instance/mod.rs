@@ -61,7 +61,8 @@ pub(super) const COLUMNS: Columns<Instance> = Columns {
 
 /// Calls `read` with the reports of the nodes, which are all that an instance's status depends on.
 fn with_live_data<T>(observed: &ObservedState, read: impl FnOnce(LiveData<'_>) -> T) -> T {
-    let (jobs, instances_by_node) = (&BTreeMap::new(), &InstancesByNode::default());
+    let jobs = &BTreeMap::new();
+    let instances_by_node = &InstancesByNode::default();
     read(LiveData { observed, jobs, archived: &[], locks: &[], cluster: None, instances_by_node })
 }
 
