@@ -33,10 +33,15 @@ class Maintenance(ClusterTestCase):
         self.create("local", disk_template="fake")
         [planned] = self.api.get("/3/nodes/node3.demo/maintenance")["items"]
         self.assert_fields(planned, instance="local", action="moves_live", copies_disks=True, is_obstacle=False)
-        for route, node, displaced in [("maintenance", planned["node"], ["local"]), ("end-maintenance", "node3.demo", [])]:
+        # The workflow plans again, and the free memory of the two other nodes changes all the time.
+        others = ["node1.demo", "node2.demo"]
+        self.assertIn(planned["node"], others)
+        for route, nodes, displaced in [("maintenance", others, ["local"]), ("end-maintenance", ["node3.demo"], [])]:
             workflow = self.api.change(f"POST /3/nodes/node3.demo/{route}", {})
             self.await_status(f"/3/workflows/{workflow['id']}", "succeeded")
-            self.assert_fields(self.api.get("/3/instances/local"), node=node, status="running")
+            instance = self.api.get("/3/instances/local")
+            self.assertIn(instance["node"], nodes)
+            self.assert_fields(instance, status="running")
             self.assert_fields(self.api.get("/3/nodes/node3.demo"), displaced_instances=displaced)
 
     def test_a_node_that_answers_is_not_recovered(self):
