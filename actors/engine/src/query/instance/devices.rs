@@ -102,6 +102,15 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
     column!("disk.names", "Disk_names", Other, "List of disk names", |_, _, instance| {
         list_disks(instance, |disk| json!(disk.name))
     }),
+    column!(
+        "disk.options",
+        "Disk_options",
+        Other,
+        "List containing each disk's options, as in --disk",
+        |_, _, instance| {
+            list_disks(instance, |disk| Value::from_iter(disk.to_request().options()))
+        }
+    ),
     column!("disk.uuids", "Disk_UUIDs", Other, "List of disk UUIDs", |_, _, instance| {
         list_disks(instance, |disk| json!(disk.uuid))
     }),

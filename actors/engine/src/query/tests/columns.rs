@@ -115,6 +115,7 @@ fn columns_of_an_instance() {
     expected["local_action"] = json!("(unavail)");
     expected["guest_state"] = json!("running");
     expected["events"] = json!([]);
+    expected["disk.options"] = json!([{}]);
     expected["live_migration"] = json!(false);
     // Only kvm uses the stored machine.
     for machine_field in [
