@@ -120,7 +120,7 @@ impl NewImage {
             format!("Adding ISO {name}; use it with --cdrom {name}")
         } else {
             format!(
-                "Adding image {name}, for disks of {} or more; use it with -o image:{name}",
+                "Adding image {name}, for disks of {} or more; use it with --image {name}",
                 content.size
             )
         };

@@ -56,7 +56,10 @@ pub(crate) fn check_stopped(
 ) -> Result<(), Fault> {
     let name = &instance.name;
     let text = if instance.admin_state == AdminState::Up {
-        format!("Instance '{name}' is marked to be up, cannot {purpose}; shut it down first")
+        format!(
+            "Instance '{name}' is marked to be up, cannot {purpose}; shut it down first, with \
+             `gnt-instance shutdown {name}`"
+        )
     } else if reported_guest(facts, instance, primary(state, instance)?)?.is_some() {
         format!("Instance {name} is running, cannot {purpose}; shut it down first")
     } else {

@@ -114,7 +114,9 @@ fn suitable_nodes(
     } else if allocable_nodes(state).is_empty() {
         "all are offline, drained or cannot run instances".to_owned()
     } else {
-        "no usable node is in the wanted group and connected to its networks".to_owned()
+        "no usable node is in the wanted group and connected to its networks; `gnt-network \
+         connect` connects a network to groups"
+            .to_owned()
     };
     let text = format!("no node can take instance {}: {reasons}", op.instance_name);
     Err(Fault::new(FaultCode::InsufficientResources, text))

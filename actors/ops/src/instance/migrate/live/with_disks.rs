@@ -53,16 +53,18 @@ pub(crate) fn check(
     target: &Node,
     ignore_ipolicy: bool,
 ) -> Result<Migration, Fault> {
+    let refuse = |reason: &str| {
+        wrong_state(format!(
+            "Instance {} cannot move while it runs: {reason}; `gnt-instance move` without --live \
+             stops it for the move",
+            old.name
+        ))
+    };
     if let Some(reason) = find_migration_blocker(state, old, facts)? {
-        return Err(wrong_state(format!(
-            "Can't move it live, please move it without --live: {reason}"
-        )));
+        return Err(refuse(&reason.to_string()));
     }
     if is_needed(old) && !live_copy::is_supported(old) {
-        return Err(wrong_state(
-            "Can't move it live, please move it without --live: only KVM can copy the disks of a \
-             running guest",
-        ));
+        return Err(refuse("only KVM can copy the disks of a running guest"));
     }
     let mode = Some(MigrationMode::Live);
     let op = InstanceMigrate { mode, ignore_ipolicy, ..InstanceMigrate::new(old.name.clone()) };
