@@ -20,6 +20,7 @@
 mod accounts;
 mod certificates;
 mod client;
+pub mod command_names;
 pub mod cross_cluster;
 mod endpoint;
 mod error;
