@@ -45,7 +45,10 @@ pub(crate) fn wait_for_parent() {
 
 #[expect(clippy::disallowed_methods, reason = "benchmarks measure the resource usage of children")]
 pub(crate) fn command(program: &Path) -> Command {
-    Command::new(program)
+    let mut command = Command::new(program);
+    // The output is read in the dialect that earlier builds have too.
+    command.env("GANTRY_DIALECT", "ganeti");
+    command
 }
 
 /// Runs a program to its end, and returns its standard output. Fails unless it succeeds.

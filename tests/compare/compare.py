@@ -172,7 +172,7 @@ class Gantry:
     def run(self, argv):
         variables, argv = split_variables(argv)
         env = {
-            "PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", "TERM": "dumb",
+            "PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", "TERM": "dumb", "GANTRY_DIALECT": "ganeti",
             "GANTRY_STATE_DIR": self.directory(0), "HOME": self.work_dir,
             **dict(word.split("=", 1) for word in variables),
         }

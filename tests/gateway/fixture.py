@@ -17,6 +17,8 @@ import unittest
 from collections.abc import Iterator
 
 PROGRAM = os.environ["GANTRY_TEST_PROGRAM"]
+# The tests read the output of commands in Ganeti's dialect, where it is fixed.
+os.environ["GANTRY_DIALECT"] = "ganeti"
 CLIENTS = pathlib.Path(os.environ.get("GANTRY_TEST_CLIENTS", ""))
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 DOCUMENT = ROOT / "transport/api/openapi.json"

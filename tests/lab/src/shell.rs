@@ -19,7 +19,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-const PREAMBLE: &str = "set -euo pipefail; PATH=$PATH:/usr/local/bin:/usr/local/sbin";
+/// Scenarios read the output of `gantry` in Ganeti's dialect, where it is fixed.
+const PREAMBLE: &str =
+    "set -euo pipefail; PATH=$PATH:/usr/local/bin:/usr/local/sbin; export GANTRY_DIALECT=ganeti";
 
 /// Exit codes from here upward come from `timeout`, the shell, a signal or ssh, not from the
 /// command.
