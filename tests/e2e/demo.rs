@@ -25,8 +25,10 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
     let output = Program::start(&test_dir, &args, &[], None).wait();
     let stdout = output.success();
     assert!(stdout.lines().last().is_some_and(|line| line.starts_with("== Done")), "{output}");
-    assert!(stdout.contains("running INSTANCE_CREATE(db1)"), "{output}");
-    assert!(stdout.contains("success INSTANCE_CREATE(db1)"), "{output}");
+    for status in ["running", "success"] {
+        let is_row = |line: &str| line.contains(status) && line.ends_with("INSTANCE_CREATE(db1)");
+        assert!(stdout.lines().any(is_row), "{output}");
+    }
     for word in ["warning", "error", "xen-br0"] {
         assert!(!stdout.to_lowercase().contains(word), "{output}");
     }

@@ -11,12 +11,14 @@ use gantry_framework::options::GlobalArgs;
 use gantry_framework::parse::words::split_words;
 use gantry_framework::program::{GANTRY, Program};
 use gantry_htools::{PlacementCommand, format_completions, rewrite_short_options};
+use gantry_model::query::Resource;
 
 use crate::adopt::AdoptCommand;
 use crate::arity::argument_error;
 use crate::backup::BackupCommand;
 use crate::cluster::ClusterCommand;
 use crate::debug::DebugCommand;
+use crate::dialect::{GantryOnlyCommand, build_gantry_command};
 use crate::filter::FilterCommand;
 use crate::gateway::GatewayCommand;
 use crate::group::GroupCommand;
@@ -43,7 +45,7 @@ use crate::{launch, ssh};
 const PLACEMENT: &str = "placement";
 
 /// The width of help text when stdout is not a terminal, as in pipes and tests.
-const HELP_COLUMNS: usize = 100;
+pub(crate) const HELP_COLUMNS: usize = 100;
 
 /// All commands.
 #[derive(Clone, Debug, Subcommand)]
@@ -141,6 +143,8 @@ pub(crate) enum GantryCommand {
     #[command(hide = true)]
     Complete(complete::Args),
     Completion(completion::Args),
+    #[command(skip)]
+    GantryOnly(GantryOnlyCommand),
 }
 
 impl GantryCommand {
@@ -182,10 +186,11 @@ impl GantryCommand {
             Self::Join(args) => join::run(ctx, args).await,
             Self::Demo(args) => demo::run(ctx, args).await,
             Self::Doctor(args) => doctor::run(ctx, args).await,
-            Self::Install(args) => install::run(ctx, &args, build_command),
+            Self::Install(args) => install::run(ctx, &args, build_documented_command),
             Self::Uninstall(args) => uninstall::run(ctx, &args),
-            Self::Complete(args) => complete::run(ctx, args, build_command).await,
+            Self::Complete(args) => complete::run(ctx, args, build_documented_command).await,
             Self::Completion(args) => completion::run(ctx, &args),
+            Self::GantryOnly(command) => command.run(ctx).await,
         }
     }
 
@@ -210,7 +215,7 @@ impl GantryCommand {
         }
     }
 
-    fn noun(&self) -> &'static str {
+    pub(crate) fn noun(&self) -> &'static str {
         match self {
             Self::Launch(_) => "launch",
             Self::Ssh(_) => "ssh",
@@ -252,6 +257,7 @@ impl GantryCommand {
             Self::Uninstall(_) => "uninstall",
             Self::Complete(_) => "complete",
             Self::Completion(_) => "completion",
+            Self::GantryOnly(command) => command.noun(),
         }
     }
 }
@@ -263,6 +269,10 @@ pub(crate) struct Invocation {
     pub(crate) command: GantryCommand,
     /// Noun and verb, for the reason trail.
     pub(crate) name: (&'static str, String),
+    /// See [`Context::shown_row`].
+    pub(crate) shown_row: Option<String>,
+    /// The names of objects among the arguments, for suggestions if one is unknown.
+    pub(crate) typed_names: Vec<(Resource, Vec<String>)>,
 }
 
 /// The outcome of parsing when there is no command to run: help, the version or an error.
@@ -280,7 +290,7 @@ pub(crate) enum EarlyExit {
 }
 
 /// Builds the settings and global options that all programs share.
-fn base_command(program: Program) -> Command {
+pub(crate) fn base_command(program: Program) -> Command {
     let base = Command::new(program.name())
         .version(env!("CARGO_PKG_VERSION"))
         .propagate_version(true)
@@ -297,7 +307,7 @@ fn base_command(program: Program) -> Command {
 /// Defines `gantry` with only one noun and without descriptions. This is a fast path: defining all
 /// commands takes longer than running most of them. If parsing fails, the caller retries with the
 /// full definition, which produces the error message.
-fn build_noun_command(noun: &str) -> Option<Command> {
+pub(crate) fn build_noun_command(noun: &str) -> Option<Command> {
     let verbs = match noun {
         "cluster" => ClusterCommand::augment_subcommands,
         "node" => NodeCommand::augment_subcommands,
@@ -313,7 +323,12 @@ fn build_noun_command(noun: &str) -> Option<Command> {
     Some(allow_hyphen_values(base_command(Program::Gantry).subcommand(command)))
 }
 
-/// Builds the full clap definition of `program`.
+/// Builds the definition of `program` that manual pages and completion describe.
+pub(crate) fn build_documented_command(program: Program) -> Command {
+    if program == Program::Gantry { build_gantry_command() } else { build_command(program) }
+}
+
+/// Builds the full clap definition of `program` in Ganeti's dialect.
 #[must_use]
 pub fn build_command(program: Program) -> Command {
     if let Some(words) = program.command() {
@@ -376,7 +391,7 @@ fn tool_command(program: Program, [noun, verb]: [&str; 2]) -> Command {
 }
 
 /// Rewrites a tool's arguments as a `gantry` command line, in the form that clap expects.
-fn expand_tool_args(program: Program, args: &[OsString]) -> Vec<OsString> {
+pub(crate) fn expand_tool_args(program: Program, args: &[OsString]) -> Vec<OsString> {
     let args = match program.command() {
         Some([noun, verb]) => {
             let head = [GANTRY, noun, verb].into_iter();
@@ -399,7 +414,7 @@ fn expand_tool_args(program: Program, args: &[OsString]) -> Vec<OsString> {
 
 /// Lets option values start with a hyphen, as in Ganeti. For example, `-s -1G` is an invalid size
 /// rather than an unknown option.
-fn allow_hyphen_values(command: Command) -> Command {
+pub(crate) fn allow_hyphen_values(command: Command) -> Command {
     let takes_one = |arg: &Arg| arg.get_num_args().is_none_or(|range| range == 1.into());
     let allow_hyphens = |arg: Arg| {
         if arg.is_positional() {
@@ -413,7 +428,7 @@ fn allow_hyphen_values(command: Command) -> Command {
     command.mut_args(allow_hyphens).mut_subcommands(allow_hyphen_values)
 }
 
-/// Parses the command line. The first argument is the program name.
+/// Parses a command line in Ganeti's dialect. The first argument is the program name.
 pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, EarlyExit> {
     let called = args.first().map_or(Program::Gantry, |path| Program::from_path(path));
     if called.is_placement_tool() && args.iter().any(|arg| arg == "--help-completion") {
@@ -439,7 +454,8 @@ pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, EarlyExit>
     let globals = GlobalArgs::from_arg_matches(&matches).map_err(to_exit)?;
     let command = command_from_matches(program, &matches).map_err(to_exit)?;
     let verb = last_subcommand_name(&matches);
-    Ok(Invocation { globals, name: (command.noun(), verb), command })
+    let name = (command.noun(), verb);
+    Ok(Invocation { globals, name, command, shown_row: None, typed_names: Vec::new() })
 }
 
 /// Inserts the default options from a variable such as `GNT_NODE_LIST` after `list`, as in Ganeti.
@@ -505,7 +521,7 @@ fn last_subcommand_name(matches: &ArgMatches) -> String {
 const INVALID_UTF8: &str = "invalid UTF-8 was detected in one or more arguments";
 
 /// Makes clap's invalid UTF-8 message name the offending arguments and their options.
-fn name_invalid_utf8_args(usage: &str, args: &[OsString]) -> String {
+pub(crate) fn name_invalid_utf8_args(usage: &str, args: &[OsString]) -> String {
     let bad = args.windows(2).filter(|pair| pair[1].to_str().is_none());
     let bad: Vec<String> = bad
         .map(|pair| match pair[0].to_str().filter(|before| before.starts_with('-')) {

@@ -1,7 +1,8 @@
 //! The command-line commands as a library: [`run`] executes one and returns its exit code.
 //!
-//! Commands are invoked as `gantry <noun> <verb>`, or through a link as `gnt-<noun> <verb>`, and
-//! have Ganeti's options, output and exit codes. Each command has one file, `<noun>/<verb>.rs`,
+//! Commands are invoked through a link as `gnt-<noun> <verb>`, with Ganeti's options, output and
+//! exit codes, or as `gantry <noun> <verb>`, whose names and help `dialect` derives from those.
+//! Each command has one file, `<noun>/<verb>.rs`,
 //! with its options (whose doc comments are the help text) and a `run` function. The binary calls
 //! this library, and tests run commands in process against their own cluster.
 //!
@@ -16,6 +17,7 @@ mod cluster;
 mod compat;
 mod confd;
 mod debug;
+mod dialect;
 mod filter;
 mod firewall;
 mod gateway;
@@ -46,9 +48,11 @@ mod user;
 mod workflow;
 
 pub use app::build_command;
+pub use dialect::build_gantry_command;
 pub use gantry_framework::context::{
     Connect, DEFAULT_STATE_DIR, STATE_DIR_VARIABLE, StateDirConnector,
 };
+pub use gantry_framework::dialect::DIALECT_VARIABLE;
 pub use gantry_framework::exit_code::ExitCode;
 pub use gantry_framework::io::Io;
 pub use gantry_framework::program::{GANTRY, LINKS, Program};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use gantry_framework::command_log::CommandLog;
 use gantry_framework::context::{CLIENT_CLOSE_TIMEOUT, Connect, Context};
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::text::{elide_long_words, error_lines, failure_lines};
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::exit_code::ExitCode;
@@ -19,7 +20,8 @@ use gantry_framework::program::Program;
 use gantry_framework::suggest::suggest_names;
 use serde_json::{Value, json};
 
-use crate::app::{EarlyExit, Invocation, parse};
+use crate::app::{self, EarlyExit, Invocation};
+use crate::dialect;
 
 /// Runs the command in `args`, whose first element is the name of the program.
 pub async fn run(
@@ -28,11 +30,12 @@ pub async fn run(
     machine: Arc<dyn Machine>,
     connect: Arc<dyn Connect>,
 ) -> ExitCode {
-    let invocation = match parse(&args, io) {
-        Ok(invocation) => invocation,
+    let program = args.first().map_or(Program::Gantry, |path| Program::from_path(path));
+    let (dialect, invocation) = match parse(program, &args, io) {
+        Ok(parsed) => parsed,
         Err(no_command) => return print_no_command(io, no_command),
     };
-    let Invocation { globals, command, name: (noun, verb) } = invocation;
+    let Invocation { globals, command, name: (noun, verb), shown_row, typed_names } = invocation;
     let is_daemon = command.is_daemon();
     let is_logged = command.is_logged();
     if globals.debug > 0 && !is_daemon {
@@ -46,7 +49,12 @@ pub async fn run(
         interrupt = std::future::pending().boxed();
     }
     let mut ctx = Context::new(io, globals, machine, connect, noun, verb);
-    ctx.program = args.first().map_or(Program::Gantry, |path| Program::from_path(path));
+    ctx.program = program;
+    ctx.dialect = dialect;
+    ctx.shown_row = shown_row;
+    for (resource, names) in typed_names {
+        ctx.record_typed_names(resource, &names);
+    }
     let log = is_logged.then(|| CommandLog::begin(&ctx, &args));
     let result = tokio::select! {
         biased;
@@ -55,12 +63,22 @@ pub async fn run(
             Err(CommandError::new(CommandErrorKind::Interrupted, Failure::Interrupted))
         }
     };
-    let program = ctx.program;
+
     let code = finish(&mut ctx, program, result).await;
     if let Some(log) = log {
         log.end(&ctx, code);
     }
     code
+}
+
+fn parse(program: Program, args: &[OsString], io: &Io) -> Result<(Dialect, Invocation), EarlyExit> {
+    let dialect =
+        Dialect::of(program, io).map_err(|error| EarlyExit::Usage(format!("error: {error}\n")))?;
+    let invocation = match dialect {
+        Dialect::Gantry => dialect::parse(args, io)?,
+        Dialect::Ganeti => app::parse(args, io)?,
+    };
+    Ok((dialect, invocation))
 }
 
 async fn finish(
@@ -96,7 +114,7 @@ async fn finish(
             let coloured = ctx.io.stderr_is_coloured();
             // If the output pipe is closed, nobody is left to read an error message.
             if error.kind != CommandErrorKind::BrokenPipe {
-                for line in error_lines(&error, coloured) {
+                for line in error_lines(&error, ctx.dialect, coloured) {
                     drop(ctx.warn(&line));
                 }
             }
@@ -124,12 +142,12 @@ fn print_document(ctx: &mut Context<'_>, error: Option<&CommandError>) -> Result
     let document = match (document, error) {
         (document, None) => document.unwrap_or_else(|| json!({})),
         (Some(Value::Object(mut object)), Some(error)) => {
-            object.insert("error".to_owned(), error_document(error));
+            object.insert("error".to_owned(), error_document(error, ctx.dialect));
             Value::Object(object)
         }
-        (None, Some(error)) => json!({"error": error_document(error)}),
+        (None, Some(error)) => json!({"error": error_document(error, ctx.dialect)}),
         (Some(result), Some(error)) => {
-            json!({"result": result, "error": error_document(error)})
+            json!({"result": result, "error": error_document(error, ctx.dialect)})
         }
     };
     let text = serde_json::to_string_pretty(&document).map_err(|error| {
@@ -142,11 +160,12 @@ fn serialization_bug(error: &serde_json::Error) -> Failure {
     Failure::Bug(format!("the result cannot be written as JSON: {error}"))
 }
 
-fn error_document(error: &CommandError) -> Value {
+fn error_document(error: &CommandError, dialect: Dialect) -> Value {
+    let reword = |lines: &[String]| Vec::from_iter(lines.iter().map(|line| dialect.reword(line)));
     json!({
         "exit_code": ExitCode::from(error.kind).0,
-        "text": failure_lines(&error.error),
-        "hints": error.hints,
+        "text": reword(&failure_lines(&error.error, dialect)),
+        "hints": reword(&error.hints),
         "fault": error.fault().map(fault_document),
     })
 }

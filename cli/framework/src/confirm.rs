@@ -1,8 +1,10 @@
-//! Confirmation prompts (`y/[n]/?`). Without a terminal, the answer is always no.
+//! Confirmation prompts (`y/[n]/?`). With `--yes` the answer is yes; otherwise it is no
+//! without a terminal.
 
 use tokio::io::AsyncReadExt as _;
 
 use crate::context::Context;
+use crate::dialect::Dialect;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Maximum length of an answer. A longer line is treated like the end of the input.
@@ -21,6 +23,9 @@ pub async fn confirm(
     question: &str,
     yes: &str,
 ) -> Result<bool, CommandError> {
+    if ctx.globals.yes {
+        return Ok(true);
+    }
     let choices = [('y', yes), ('n', "Do nothing")];
     Ok(choose(ctx, question, &choices).await? == Some('y'))
 }
@@ -37,6 +42,13 @@ pub async fn confirm_or_abort(
         let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
         Err(declined.hint("use --force to skip the question"))
     }
+}
+
+/// Whether to ask a question that Ganeti's command does not have. Its scripts pass no option to
+/// skip it, so they are not asked.
+#[must_use]
+pub fn asks_more_than_ganeti(ctx: &Context<'_>) -> bool {
+    ctx.io.stdin_is_terminal || ctx.dialect == Dialect::Gantry
 }
 
 /// Shows a numbered list and asks for one of its entries; `None` if the user chooses none.
@@ -70,6 +82,9 @@ pub async fn confirm_by_name(
     name: &str,
 ) -> Result<bool, CommandError> {
     ctx.warn(risk)?;
+    if ctx.globals.yes {
+        return Ok(true);
+    }
     if !ctx.io.stdin_is_terminal {
         ctx.warn("Not confirmed: there is no terminal. Use --yes-do-it to skip the question.")?;
         return Ok(false);
@@ -137,6 +152,9 @@ pub async fn confirm_multiple(
     names: &[String],
     extra: &str,
 ) -> Result<bool, CommandError> {
+    if ctx.globals.yes {
+        return Ok(true);
+    }
     let question = format!(
         "The {verb} will operate on {} {object_kind}.\n{extra}Do you want to continue?",
         names.len()
@@ -166,6 +184,9 @@ pub async fn prompt_for_name(
     question: &str,
     name: &str,
 ) -> Result<bool, CommandError> {
+    if ctx.globals.yes {
+        return Ok(true);
+    }
     if !ctx.io.stdin_is_terminal {
         ctx.warn("Not confirmed: there is no terminal. Use --yes-do-it to skip the question.")?;
         return Ok(false);

@@ -18,10 +18,12 @@ use gantry_model::reasons::Reason;
 pub use gantry_model::search_paths::DEFAULT_STATE_DIR;
 use serde_json::Value;
 
+use crate::dialect::Dialect;
 use crate::error::{CommandError, CommandErrorKind};
 use crate::io::Io;
 use crate::machine::Machine;
 use crate::options::{GlobalArgs, OpOptions};
+use crate::output::info::Info;
 use crate::program::Program;
 
 /// Timeout for closing the connection to the daemon. Without a clean close, the daemon keeps the
@@ -127,13 +129,17 @@ pub struct Context<'a> {
     /// Whether a status line is on the terminal and must be cleared before any other output.
     status_is_shown: Arc<AtomicBool>,
     /// The object names that the user typed. Used to suggest corrections for an unknown name.
-    typed_names: Option<(Resource, Vec<String>)>,
+    typed_names: Vec<(Resource, Vec<String>)>,
     /// Printed on Ctrl-C: what is left half done, and how to recover.
     pub hint_if_interrupted: Option<String>,
     /// The job that the command is waiting for. Its number is printed on Ctrl-C.
     pub awaited_job: Option<JobId>,
     /// The name under which the program was called.
     pub program: Program,
+    /// How the command was spelled, and how it answers.
+    pub dialect: Dialect,
+    /// For a `show` that is made from a `list`: the name in the first column of the row to show.
+    pub shown_row: Option<String>,
 }
 
 impl<'a> Context<'a> {
@@ -155,10 +161,12 @@ impl<'a> Context<'a> {
             verb,
             document: None,
             status_is_shown: Arc::default(),
-            typed_names: None,
+            typed_names: Vec::new(),
             hint_if_interrupted: None,
             awaited_job: None,
             program: Program::Gantry,
+            dialect: Dialect::Ganeti,
+            shown_row: None,
         }
     }
 
@@ -244,13 +252,16 @@ impl<'a> Context<'a> {
 
     /// Records the names that the user typed, for "did you mean" suggestions.
     pub fn record_typed_names(&mut self, resource: Resource, names: &[String]) {
-        self.typed_names = Some((resource, names.to_vec()));
+        // Ganeti's commands only correct the names that they have looked up last.
+        let dialect = self.dialect;
+        self.typed_names.retain(|(other, _)| dialect == Dialect::Gantry && *other != resource);
+        self.typed_names.push((resource, names.to_vec()));
     }
 
-    /// The names to suggest corrections for. `None` for `remove` commands, because a user who
+    /// The names to suggest corrections for. None for `remove` commands, because a user who
     /// follows a suggestion in a hurry would remove the wrong object.
-    pub fn typed_names(&self) -> Option<(Resource, Vec<String>)> {
-        self.typed_names.clone().filter(|_| self.verb != "remove")
+    pub fn typed_names(&self) -> Vec<(Resource, Vec<String>)> {
+        if self.verb == "remove" { Vec::new() } else { self.typed_names.clone() }
     }
 
     /// The reason trail for opcodes: the `--reason` text, the command, and the user.
@@ -316,7 +327,7 @@ impl<'a> Context<'a> {
     /// `Failure::Stream` if the write fails.
     pub fn print_line(&mut self, line: &str) -> Result<(), CommandError> {
         if self.json() {
-            return self.warn(line);
+            return self.print_to_stderr(line);
         }
         self.clear_status()?;
         writeln!(self.io.stdout, "{line}")?;
@@ -335,11 +346,34 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Prints a line to stderr.
+    /// Like [`Self::print_line`], for a message that may name commands.
     ///
     /// # Errors
     /// `Failure::Stream` if the write fails.
-    pub fn warn(&mut self, line: &str) -> Result<(), CommandError> {
+    pub fn print_message(&mut self, message: &str) -> Result<(), CommandError> {
+        self.print_line(&self.dialect.reword(message))
+    }
+
+    /// Prints the details of an object.
+    ///
+    /// # Errors
+    /// `Failure::Stream` if the write fails.
+    pub fn print_info(&mut self, info: Info) -> Result<(), CommandError> {
+        match self.dialect {
+            Dialect::Gantry => self.print(&info.into_plain_words().to_text()),
+            Dialect::Ganeti => self.print(&info.to_text()),
+        }
+    }
+
+    /// Prints a message to stderr, with the commands that it names in the user's dialect.
+    ///
+    /// # Errors
+    /// `Failure::Stream` if the write fails.
+    pub fn warn(&mut self, message: &str) -> Result<(), CommandError> {
+        self.print_to_stderr(&self.dialect.reword(message))
+    }
+
+    fn print_to_stderr(&mut self, line: &str) -> Result<(), CommandError> {
         self.clear_status()?;
         writeln!(self.io.stderr, "{line}")?;
         Ok(())

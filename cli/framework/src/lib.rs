@@ -5,6 +5,7 @@
 pub mod command_log;
 pub mod confirm;
 pub mod context;
+pub mod dialect;
 pub mod error;
 pub mod exit_code;
 pub mod full_names;

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use gantry_model::search_paths::is_program_name;
 use gantry_model::units::MiB;
 
-use crate::io::Io;
+use crate::context::Context;
 use crate::output::cells::ListStyle;
 use crate::output::info::Info;
 use crate::parse::ParseError;
@@ -35,6 +35,9 @@ pub struct GlobalArgs {
     /// Print one JSON document instead of text
     #[arg(long, global = true)]
     pub json: bool,
+    /// `--yes`, which only `gantry` has: every question counts as answered with yes.
+    #[arg(skip)]
+    pub yes: bool,
 }
 
 /// The priority of a job, as given on the command line.
@@ -229,7 +232,7 @@ pub struct UnitsArgs {
 impl ListArgs {
     /// The list style that these options select.
     #[must_use]
-    pub fn style(&self, units: UnitsArgs, io: &Io) -> ListStyle {
+    pub fn style(&self, units: UnitsArgs, ctx: &Context<'_>) -> ListStyle {
         // As in Ganeti, an empty separator does not change the default unit.
         let is_machine_readable = self.separator.as_ref().is_some_and(|text| !text.is_empty());
         let default_unit = if is_machine_readable { Unit::M } else { Unit::H };
@@ -238,7 +241,8 @@ impl ListArgs {
             separator: self.separator.clone(),
             unit: units.units.unwrap_or(default_unit),
             verbose: self.verbose,
-            time_zone: io.time_zone,
+            time_zone: ctx.io.time_zone,
+            dialect: ctx.dialect,
             resource: None,
         }
     }

@@ -20,15 +20,15 @@ pub fn find_nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
 }
 
 /// The prefixes of a name that end before a dot, and the full name. Each is a valid abbreviation.
-pub(crate) fn abbreviations(name: &str) -> impl Iterator<Item = &str> {
+pub fn abbreviations(name: &str) -> impl Iterator<Item = &str> {
     let dots = name.match_indices('.').map(|(at, _)| at);
     dots.chain(std::iter::once(name.len())).map(|end| &name[..end])
 }
 
-/// The Levenshtein distance: the number of substitutions, insertions and deletions.
+/// The number of substitutions, insertions, deletions and swaps of neighbours.
 fn edit_distance(a: &str, b: &str) -> usize {
     let truncate = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();
-    strsim::levenshtein(&truncate(a), &truncate(b))
+    strsim::osa_distance(&truncate(a), &truncate(b))
 }
 
 #[cfg(test)]
@@ -40,7 +40,7 @@ mod tests {
         for (a, b, expected) in [
             ("", "", 0),
             ("web1", "web1", 0),
-            ("web1", "wbe1", 2),
+            ("web1", "wbe1", 1),
             ("web", "web1", 1),
             ("", "ab", 2),
         ] {

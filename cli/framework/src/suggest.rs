@@ -11,27 +11,26 @@ use crate::spelling::{abbreviations, find_nearest};
 /// queried, the error is returned unchanged.
 pub async fn suggest_names(
     client: Option<Client>,
-    typed: Option<(Resource, Vec<String>)>,
-    error: CommandError,
+    typed: Vec<(Resource, Vec<String>)>,
+    mut error: CommandError,
 ) -> CommandError {
-    if let (Some(client), Some((resource, _))) = (&client, &typed)
+    let Some(client) = client else { return error };
+    if let Some((resource, _)) = typed.last()
         && let Some(unknown) = unknown_fields(&error)
     {
-        return suggest_fields(client, *resource, &unknown, error).await;
+        return suggest_fields(&client, *resource, &unknown, error).await;
     }
-    let is_unknown = error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity);
-    if !is_unknown {
+    if error.fault().is_none_or(|fault| fault.code != FaultCode::UnknownEntity) {
         return error;
     }
-    let (Some(client), Some((resource, typed))) = (client, typed) else { return error };
-    let Ok(names) = client.list_column::<String>(resource, "name", &[]).await else { return error };
-    let known: Vec<&str> = names.iter().map(String::as_str).collect();
-    typed.iter().filter(|name| !is_known(resource, name, &known)).fold(error, |error, name| {
-        match find_nearest(name, &known) {
-            Some(near) => error.hint(format!("did you mean '{near}'?")),
-            None => error,
-        }
-    })
+    for (resource, typed) in typed {
+        let Ok(names) = client.list_column::<String>(resource, "name", &[]).await else { continue };
+        let known: Vec<&str> = names.iter().map(String::as_str).collect();
+        let unknown = typed.iter().filter(|name| !is_known(resource, name, &known));
+        let nearest = unknown.filter_map(|name| find_nearest(name, &known));
+        error.hints.extend(nearest.map(|near| format!("did you mean '{near}'?")));
+    }
+    error
 }
 
 /// Whether the cluster accepts this name, in which case the error is about something else.

@@ -185,7 +185,7 @@ impl Follower {
         event: WorkflowEvent,
     ) -> Result<(), CommandError> {
         match event {
-            WorkflowEvent::Message(text) => ctx.print_line(&text),
+            WorkflowEvent::Message(text) => ctx.print_message(&text),
             WorkflowEvent::Warning(text) => ctx.warn(&text),
             WorkflowEvent::Jobs(jobs) if shows_jobs(kind) => self.follow_jobs(ctx, jobs).await,
             WorkflowEvent::Jobs(_) => Ok(()),

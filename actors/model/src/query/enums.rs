@@ -16,6 +16,9 @@ macro_rules! words {
         }
 
         impl $name {
+            /// Every value, in the order of declaration.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
             /// The value as it appears in lists and filters.
             #[must_use]
             pub fn as_str(self) -> &'static str {

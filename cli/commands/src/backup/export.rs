@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 
-use gantry_framework::confirm::confirm;
+use gantry_framework::confirm::{asks_more_than_ganeti, confirm};
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::full_names;
@@ -77,8 +77,8 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let mut names = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = names.pop().unwrap_or(args.instance_name);
-    // Only ask at a terminal: Ganeti does not ask, so existing scripts do not pass --force.
-    if args.remove_instance && !args.force && args.job.takes_effect() && ctx.io.stdin_is_terminal {
+    if args.remove_instance && !args.force && args.job.takes_effect() && asks_more_than_ganeti(ctx)
+    {
         let lost =
             if args.include_private { "snapshots" } else { "snapshots and private OS parameters" };
         let question = format!(

@@ -22,7 +22,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    if !args.yes_do_it && !args.job.submit.plan {
+    if !args.yes_do_it && !ctx.globals.yes && !args.job.submit.plan {
         ctx.warn(
             "Destroying a cluster is irreversible. If you really want destroy this cluster, supply \
              the --yes-do-it option.",

@@ -42,7 +42,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let zone = (ctx.io.time_zone)();
     let tree = build_info(&info, &zone);
-    ctx.print(&args.roman.apply(tree).to_text())
+    ctx.print_info(args.roman.apply(tree))
 }
 
 fn to_json(info: &ClusterInfo) -> Value {

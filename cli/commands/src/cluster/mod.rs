@@ -8,6 +8,7 @@ mod copyfile;
 mod deactivate_master_ip;
 mod destroy;
 mod epo;
+pub(crate) mod findings;
 mod getmaster;
 mod info;
 pub(crate) mod init;

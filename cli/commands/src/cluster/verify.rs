@@ -1,6 +1,7 @@
 //! `gantry cluster verify`
 
 use gantry_framework::context::Context;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{BatchPosition, follow, run_one};
 use gantry_framework::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
@@ -9,7 +10,10 @@ use gantry_model::jobs::follow_up_jobs;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::{ClusterVerify, ClusterVerifyGroup, OpRequest, Operation};
 use gantry_model::verify::{Code, ReportOptions, SkippableCheck, VerifyReportPart};
+use gantry_model::verify::{VerifyReport, format_age};
 use serde_json::json;
+
+use super::findings::{format_finding, sort_findings};
 
 /// Check the health of the cluster
 ///
@@ -121,6 +125,25 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     )
 }
 
+fn print_findings(ctx: &mut Context<'_>, verdict: &VerifyReport) -> Result<(), CommandError> {
+    let findings = sort_findings(verdict);
+    if findings.is_empty() {
+        ctx.print_line("No problems were found.")?;
+    }
+    for finding in findings {
+        ctx.print_message(&format_finding(finding))?;
+        if let Some(since) = finding.since {
+            let cause = finding.cause.as_ref().map(|cause| format!(", after: {cause}"));
+            let age = format_age(since, verdict.now);
+            ctx.print_line(&format!("  first seen {age} ago{}", cause.unwrap_or_default()))?;
+        }
+    }
+    for note in verdict.parts.iter().flat_map(|part| part.notes.iter().chain(&part.assessment)) {
+        ctx.print_message(&format!("note: {note}"))?;
+    }
+    Ok(())
+}
+
 async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), CommandError> {
     let mut verdict = ctx.client().await?.query_health(op.group_name).await?;
     let wording = ReportOptions {
@@ -135,10 +158,12 @@ async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), Co
     }
     if ctx.json() {
         ctx.set_document(json!(verdict));
+    } else if ctx.dialect == Dialect::Gantry && !op.verbose && !op.error_codes {
+        print_findings(ctx, &verdict)?;
     } else {
         let time = format_log_time(verdict.now, &(ctx.io.time_zone)());
         for line in verdict.parts.iter().flat_map(|part| wording.format_part(part, verdict.now)) {
-            ctx.print_line(&format!("{time} {line}"))?;
+            ctx.print_message(&format!("{time} {line}"))?;
         }
     }
     fail_silently_unless(verdict.parts.iter().all(VerifyReportPart::is_healthy))

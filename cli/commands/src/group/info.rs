@@ -58,9 +58,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(json!(groups));
         return Ok(());
     }
-    ctx.print(
-        &Info::List(groups.iter().map(|group| build_info(&cluster, group)).collect()).to_text(),
-    )
+    ctx.print_info(Info::List(groups.iter().map(|group| build_info(&cluster, group)).collect()))
 }
 
 fn effective_parameters(values: &Value, overrides: Option<&BTreeMap<String, String>>) -> Info {

@@ -12,7 +12,7 @@ use gantry_model::query::Resource;
 /// Verify an image and store it in the cluster
 ///
 /// One node stores it; the others get a copy when they first need it. Install it with `gantry
-/// instance add -o image:NAME`. It can be raw, qcow2, vdi, vhdx or vmdk, also compressed by gzip,
+/// instance add --image NAME`. It can be raw, qcow2, vdi, vhdx or vmdk, also compressed by gzip,
 /// xz or zstd. All files are paths on that node.
 ///
 /// An ISO is copied to all nodes at once. Use it with `gantry instance add --cdrom NAME`.

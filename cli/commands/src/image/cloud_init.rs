@@ -9,10 +9,10 @@ use gantry_model::config::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit, SSH_KEYS
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CloudInitArgs {
-    /// For image:NAME, a file with public keys that may log in; can be repeated
+    /// For a cloud image, a file with public keys that may log in; can be repeated
     #[arg(long, value_name = "FILE")]
     ssh_key: Vec<PathBuf>,
-    /// For image:NAME, a file with cloud-init's user data, which all readers of the cluster can see
+    /// For a cloud image, a file with cloud-init's user data, which all readers can see
     #[arg(long, value_name = "FILE")]
     user_data: Option<PathBuf>,
 }

@@ -23,6 +23,9 @@ fn add_pages(command: Command, pages: &mut Vec<(String, Vec<u8>)>) -> std::io::R
         add_pages(subcommand.clone(), pages)?;
     }
     let source = concat!("Gantry ", env!("CARGO_PKG_VERSION"));
+    // A manual page has no place for the examples that begin the help, other than its end.
+    let examples = command.get_before_help().cloned();
+    let command = examples.into_iter().fold(command, Command::after_long_help);
     let page = Man::new(command).section(SECTION).source(source).manual("Gantry");
     let mut text = Vec::new();
     page.render(&mut text)?;

@@ -48,7 +48,7 @@ pub(crate) struct Args {
     /// interfaces, but not its data, addresses, private parameters or settings such as the project
     /// and rate limits. --disk and --net replace all of its disks or interfaces.
     #[arg(long, value_name = "INSTANCE")]
-    like: Option<InstanceName>,
+    pub(super) like: Option<InstanceName>,
     /// Operating system to install, as in `gantry os list`, or image:NAME
     ///
     /// With an image of `gantry image list`, the first disk has 10 GiB unless you give -s or
@@ -56,7 +56,7 @@ pub(crate) struct Args {
     /// ssh-keys, dns, user-data, and cloud-init=no. The images debian-12 and debian-13 are
     /// downloaded if the cluster lacks them.
     #[arg(short, long, value_name = "NAME")]
-    os_type: Option<String>,
+    pub(super) os_type: Option<String>,
     /// Accept a variant that the OS does not list
     #[arg(long)]
     force_variant: bool,
@@ -66,10 +66,10 @@ pub(crate) struct Args {
     /// verified: raw (also compressed by gzip, xz or zstd), qcow2, vdi, vhdx or vmdk. A cloud
     /// image also needs --ssh-key or --user-data, which turn cloud-init on.
     #[arg(long, value_name = "PATH")]
-    image: Option<String>,
+    pub(super) image: Option<String>,
     /// Do not install an operating system
     #[arg(long)]
-    no_install: bool,
+    pub(super) no_install: bool,
     /// Choose hardware that suits this kind of KVM guest; -H overrides it
     ///
     /// linux: discard, an I/O thread, the guest agent's channel and a watchdog. windows: q35,
@@ -77,13 +77,13 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME", value_parser = ["linux", "windows"])]
     profile: Option<String>,
     #[command(flatten)]
-    cdroms: super::cdrom::CdromArgs,
+    pub(super) cdroms: super::cdrom::CdromArgs,
     #[command(flatten)]
     cloud_init: CloudInitArgs,
     #[command(flatten)]
     published: PublishedArgs,
     #[command(flatten)]
-    new: NewInstanceArgs,
+    pub(super) new: NewInstanceArgs,
 }
 
 const NET_HELP: &str = "Add network interface N\n\nWithout --net, a new instance gets one \
@@ -117,7 +117,7 @@ pub(crate) struct NewInstanceArgs {
     /// Create disk N with size=SIZE and, optionally, mode=ro|rw, name=TEXT and vg=GROUP
     #[arg(long = "disk", value_name = "N:KEY=VALUE,...", value_parser = parse_disk,
         long_help = keys_help(DISK_HELP, DiskRequest::OPTIONS))]
-    disks: Vec<DiskOption>,
+    pub(super) disks: Vec<DiskOption>,
     /// Node that runs the instance; by default, the cluster chooses it
     ///
     /// The cluster picks a node that keeps it balanced and able to survive the loss of any node.
@@ -138,18 +138,18 @@ pub(crate) struct NewInstanceArgs {
     /// OS parameters, as in `gantry os info`
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...",
         value_parser = parse_key_values_argument)]
-    os_parameters: Option<KeyValuesArgument>,
+    pub(super) os_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     hidden: HiddenParameters,
     /// Hypervisor and its parameters
     #[arg(short = 'H', long, value_name = "HV[:KEY=VALUE,...]",
         value_parser = parse_named_key_values,
         long_help = hypervisor_help("Hypervisor and its parameters"))]
-    hypervisor_parameters: Option<(String, KeyValues)>,
+    pub(super) hypervisor_parameters: Option<(String, KeyValues)>,
     /// Backend parameters, for example memory=1G,vcpus=2
     #[arg(short = 'B', long, value_name = "KEY=VALUE,...",
         value_parser = parse_key_values_argument)]
-    backend_parameters: Option<KeyValuesArgument>,
+    pub(super) backend_parameters: Option<KeyValuesArgument>,
     /// Tags of the instance
     #[arg(long, value_name = "TAG,...", value_delimiter = ',')]
     tags: Vec<String>,
@@ -159,10 +159,10 @@ pub(crate) struct NewInstanceArgs {
     /// Add network interface N
     #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic,
         long_help = keys_help(NET_HELP, NicRequest::OPTIONS))]
-    net: Vec<NicOption>,
+    pub(super) net: Vec<NicOption>,
     /// Create the instance without network interfaces
     #[arg(long)]
-    no_nics: bool,
+    pub(super) no_nics: bool,
     /// Allow an IP address that is reserved, or already in use on the same link
     #[arg(long)]
     no_conflicts_check: bool,
@@ -194,12 +194,12 @@ pub(crate) struct NewInstanceArgs {
     settings: super::settings::InstanceSettingsArgs,
     /// Only reserve the name, the addresses and a place on the nodes
     #[arg(long, conflicts_with = "commit")]
-    forthcoming: bool,
+    pub(super) forthcoming: bool,
     /// Create an instance that was added with --forthcoming
     ///
     /// It keeps its nodes, disks and interfaces. You can still give its OS and parameters.
     #[arg(long)]
-    commit: bool,
+    pub(super) commit: bool,
     #[command(flatten)]
     checks: NameCheckArgs,
     #[command(flatten)]

@@ -46,17 +46,17 @@ const OBSERVED_FIELDS: &str = "status status.fault oper_state local_action event
 pub(crate) struct Args {
     /// Instance name
     #[arg(value_name = "INSTANCE")]
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     /// Show all instances
     #[arg(long)]
-    all: bool,
+    pub(super) all: bool,
     /// Show only the configuration, not the current state
     #[arg(short = 's', long = "static")]
     is_static: bool,
     #[command(flatten)]
     roman: RomanArgs,
     #[command(flatten)]
-    at: AtArgs,
+    pub(super) at: AtArgs,
     #[command(flatten)]
     priority: IgnoredPriorityArgs,
 }
@@ -96,14 +96,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for (instance, addresses) in instances.iter().zip(answers) {
         trees.push(instance_info(instance, args.is_static, &replicas, addresses, now, &zone));
     }
-    ctx.print(&args.roman.apply(Info::List(trees)).to_text())
+    ctx.print_info(args.roman.apply(Info::List(trees)))
 }
 
 /// How many guest agents are queried concurrently. A missing agent takes two seconds to time out.
 const CONCURRENT_AGENT_QUERIES: usize = 64;
 
 /// Returns the instance's UUID if it is running and has a guest agent channel.
-fn uuid_if_agent_enabled(instance: &InstanceDetails) -> Option<InstanceUuid> {
+pub(super) fn uuid_if_agent_enabled(instance: &InstanceDetails) -> Option<InstanceUuid> {
     let has_agent = is_enabled(instance, "use_guest_agent");
     (has_agent && instance.observed.is_running == Some(true)).then_some(instance.uuid)
 }
@@ -116,7 +116,10 @@ fn is_enabled(instance: &InstanceDetails, hypervisor_parameter: &str) -> bool {
 }
 
 /// Asks the guest agent for the guest's addresses. Returns `None` if `instance` is `None`.
-async fn query_addresses(client: Client, instance: Option<InstanceUuid>) -> Option<String> {
+pub(super) async fn query_addresses(
+    client: Client,
+    instance: Option<InstanceUuid>,
+) -> Option<String> {
     Some(match client.query_guest_addresses(instance?).await {
         Ok(addresses) if addresses.is_empty() => "none".to_owned(),
         Ok(addresses) => addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),

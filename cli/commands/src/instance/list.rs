@@ -6,7 +6,7 @@ use gantry_framework::history::AtArgs;
 use gantry_framework::listing::{Listing, list};
 use gantry_framework::options::{FilterArgs, ListArgs, UnitsArgs};
 use gantry_framework::parse::filter::{RowKey, parse_row_selection};
-use gantry_model::query::Resource;
+use gantry_model::query::{Filter, Resource};
 
 const DEFAULT_FIELDS: [&str; 6] = ["name", "hypervisor", "os", "pnode", "status", "oper_ram"];
 
@@ -32,8 +32,16 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    list_matching(ctx, args, None).await
+}
+
+pub(super) async fn list_matching(
+    ctx: &mut Context<'_>,
+    args: Args,
+    extra_filter: Option<Filter>,
+) -> Result<(), CommandError> {
     args.at.apply(ctx).await?;
     let selection = parse_row_selection(&args.names, args.filter.force_filter, RowKey::Name)?;
     let listing = Listing::new(Resource::Instance, selection, &DEFAULT_FIELDS, &args.list);
-    list(ctx, Listing { units: args.units, ..listing }).await
+    list(ctx, Listing { units: args.units, extra_filter, ..listing }).await
 }

@@ -2,9 +2,10 @@
 
 use gantry_client::View;
 use gantry_framework::context::Context;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::CommandError;
 use gantry_framework::options::HeaderArgs;
-use gantry_framework::output::table::{Column, format_table};
+use gantry_framework::output::table::{Column, format_plain_table, format_table};
 use gantry_framework::output::time::format_time;
 use gantry_model::config::Snapshot;
 use gantry_model::names::InstanceName;
@@ -66,7 +67,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let headers = !args.headers.no_headers;
     let separator = args.headers.separator.as_deref();
     let rows: Vec<_> = documents.iter().map(row).collect();
-    for line in &format_table(&columns, &rows, headers, separator) {
+    let lines = match ctx.dialect {
+        Dialect::Gantry => format_plain_table(&columns, &rows, headers, separator),
+        Dialect::Ganeti => format_table(&columns, &rows, headers, separator),
+    };
+    for line in &lines {
         ctx.print_line(line)?;
     }
     Ok(())

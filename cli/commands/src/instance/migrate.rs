@@ -10,6 +10,7 @@ use gantry_framework::jobs::run_one;
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceMigrate;
+use gantry_model::opcodes::Precondition;
 use gantry_model::params::MigrationMode;
 
 use super::failover::check_allocator_or_target;
@@ -26,41 +27,43 @@ use super::failover::check_allocator_or_target;
 pub(crate) struct Args {
     /// Instance name
     #[arg(value_name = "INSTANCE")]
-    instance_name: InstanceName,
+    pub(super) instance_name: InstanceName,
     /// Do not ask for confirmation
     #[arg(short, long)]
-    force: bool,
+    pub(super) force: bool,
     /// Pause the guest while its memory is copied
     #[arg(long)]
-    non_live: bool,
+    pub(super) non_live: bool,
     /// Migration mode; the default is the hypervisor's setting
     #[arg(long, value_name = "MODE", value_parser = ["live", "non-live"])]
-    migration_mode: Option<String>,
+    pub(super) migration_mode: Option<String>,
     /// Clean up after a failed migration: find out where the instance runs, and repair its disks
     #[arg(long)]
-    cleanup: bool,
+    pub(super) cleanup: bool,
     /// Target node
     ///
     /// This only works if all nodes share the disks. By default, an allocator chooses the node.
     #[arg(short = 'n', long, value_name = "NODE")]
-    target_node: Option<NodeName>,
+    pub(super) target_node: Option<NodeName>,
     /// If the instance cannot migrate while it runs, stop it and start it on the target node
     #[arg(long)]
-    allow_failover: bool,
+    pub(super) allow_failover: bool,
     /// Move the instance even if this violates the instance policy
     #[arg(long)]
-    ignore_ipolicy: bool,
+    pub(super) ignore_ipolicy: bool,
     /// Migrate even if the nodes have different versions of the hypervisor
     #[arg(long)]
-    ignore_hvversions: bool,
+    pub(super) ignore_hvversions: bool,
     /// Fail instead of reducing the guest's memory if the target node has too little
     #[arg(long)]
-    no_runtime_changes: bool,
+    pub(super) no_runtime_changes: bool,
     /// Allocator that chooses the target node: hail (built in) or a program on the master
     #[arg(short = 'I', long, value_name = "NAME", value_parser = parse_allocator)]
-    iallocator: Option<Allocator>,
+    pub(super) iallocator: Option<Allocator>,
     #[command(flatten)]
-    job: JobArgs,
+    pub(super) job: JobArgs,
+    #[arg(skip)]
+    pub(super) expected: Vec<Precondition>,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -101,7 +104,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         allow_runtime_changes: !args.no_runtime_changes,
         ..InstanceMigrate::new(name)
     };
-    let request = ctx.request(op, &args.job.op_options());
+    let mut request = ctx.request(op, &args.job.op_options());
+    request.common.expected = args.expected;
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

@@ -13,6 +13,7 @@ mod deactivate_disks;
 mod disk_info;
 mod display;
 mod failover;
+pub(crate) mod gantry;
 mod grow_disk;
 mod info;
 mod like;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_framework::confirm::confirm_or_abort;
+use gantry_framework::confirm::{asks_more_than_ganeti, confirm_or_abort};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_modify;
@@ -46,34 +46,34 @@ const DISK_HELP: &str = "Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify
 pub(crate) struct Args {
     /// Instance names; or tags, or a filter
     #[arg(value_name = "INSTANCE", required = true)]
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     /// Select instances with one of these tags
     #[arg(long)]
-    tags: bool,
+    pub(super) tags: bool,
     /// Select the instances that match a filter, as in `gantry instance list`
     #[arg(long, conflicts_with = "tags")]
-    filter: bool,
+    pub(super) filter: bool,
     /// Do not ask for confirmation if several instances are selected
     #[arg(long)]
     force_multiple: bool,
     /// Backend parameters, for example memory=1G,vcpus=2
     #[arg(short = 'B', long, value_name = "KEY=VALUE,...",
         value_parser = parse_key_values_argument)]
-    backend_parameters: Option<KeyValuesArgument>,
+    pub(super) backend_parameters: Option<KeyValuesArgument>,
     /// Hypervisor parameters, for example boot_order=cdrom
     #[arg(short = 'H', long, value_name = "KEY=VALUE,...",
         value_parser = parse_key_values_argument)]
-    hypervisor_parameters: Option<KeyValuesArgument>,
+    pub(super) hypervisor_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     cdroms: super::cdrom::CdromArgs,
     /// Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify,KEY=VALUE, N:remove or remove
     #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_disk_change,
         long_help = keys_help(DISK_HELP, DiskValues::OPTIONS))]
-    disk: Vec<DeviceChange<DiskValues>>,
+    pub(super) disk: Vec<DeviceChange<DiskValues>>,
     /// Change an interface: add[:KEY=VALUE], N:add, N:modify,KEY=VALUE, N:remove or remove
     #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_nic_change,
         long_help = keys_help(NET_HELP, NicRequest::OPTIONS))]
-    net: Vec<DeviceChange<NicRequest>>,
+    pub(super) net: Vec<DeviceChange<NicRequest>>,
     /// Record another operating system; nothing is installed
     #[arg(short, long, value_name = "NAME")]
     os_type: Option<String>,
@@ -223,8 +223,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let op = opcode(instance_name?)?;
     ctx.record_typed_names(Resource::Instance, std::slice::from_ref(&name));
     let removes_disk = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
-    // Only ask at a terminal: Ganeti does not ask, so existing scripts do not pass --force.
-    if removes_disk && !op.force && job.takes_effect() && ctx.io.stdin_is_terminal {
+    if removes_disk && !op.force && job.takes_effect() && asks_more_than_ganeti(ctx) {
         let question =
             format!("This deletes a disk of instance {name} with all its data. Continue?");
         confirm_or_abort(ctx, &question, "Delete the disk").await?;

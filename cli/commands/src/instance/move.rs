@@ -7,7 +7,8 @@ use gantry_framework::jobs::{run_one, run_with_follow_ups};
 use gantry_framework::options::JobArgs;
 use gantry_framework::parse::duration::parse_duration;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::{Compression, InstanceMove, InstanceRelocate};
+use gantry_model::opcodes::Precondition;
+use gantry_model::opcodes::{Compression, InstanceMove, InstanceRelocate, SHUTDOWN_TIMEOUT};
 use gantry_model::units::Millis;
 
 /// Copy an instance and its disks to other nodes
@@ -23,30 +24,50 @@ use gantry_model::units::Millis;
 pub(crate) struct Args {
     /// Instance name
     #[arg(value_name = "INSTANCE")]
-    instance_name: InstanceName,
+    pub(super) instance_name: InstanceName,
     /// Target node, and the secondary node for mirrored disks
     #[arg(short, long, value_name = "PRIMARY[:SECONDARY]", value_delimiter = ':', required = true)]
-    node: Vec<NodeName>,
+    pub(super) node: Vec<NodeName>,
     /// Keep the guest running (KVM only)
     #[arg(long)]
-    live: bool,
+    pub(super) live: bool,
     /// Compress the data on their way, for slow networks: gzip, gzip-fast or gzip-slow
     #[arg(long, value_name = "TOOL", default_value = "none", conflicts_with = "live")]
-    compress: Compression,
+    pub(super) compress: Compression,
     /// Do not ask for confirmation
     #[arg(short, long)]
-    force: bool,
+    pub(super) force: bool,
     /// Time for the guest to shut down
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
-    shutdown_timeout: Millis,
+    pub(super) shutdown_timeout: Millis,
     /// Move the instance even if this violates the instance policy
     #[arg(long)]
-    ignore_ipolicy: bool,
+    pub(super) ignore_ipolicy: bool,
     /// Ignored: the disks are only copied once the guest is known to have stopped
     #[arg(long)]
-    ignore_consistency: bool,
+    pub(super) ignore_consistency: bool,
     #[command(flatten)]
-    job: JobArgs,
+    pub(super) job: JobArgs,
+    #[arg(skip)]
+    pub(super) expected: Vec<Precondition>,
+}
+
+impl Args {
+    /// A move to one node that the user need not confirm.
+    pub(super) fn unconfirmed(instance_name: InstanceName, node: NodeName, job: JobArgs) -> Self {
+        Self {
+            instance_name,
+            node: vec![node],
+            live: false,
+            compress: Compression::None,
+            force: true,
+            shutdown_timeout: SHUTDOWN_TIMEOUT.0,
+            ignore_ipolicy: false,
+            ignore_consistency: false,
+            job,
+            expected: Vec::new(),
+        }
+    }
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -85,6 +106,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         shutdown_timeout,
         ignore_ipolicy,
     };
-    let request = ctx.request(op, &job.op_options());
+    let mut request = ctx.request(op, &job.op_options());
+    request.common.expected = args.expected;
     run_one(ctx, request, job.submit).await.map(drop)
 }

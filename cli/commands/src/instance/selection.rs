@@ -7,9 +7,12 @@ use std::collections::BTreeSet;
 
 use gantry_client::{ClientError, View};
 use gantry_framework::context::Context;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::text::NOTHING_SELECTED;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::listing::vocabulary::to_ganeti_filter;
 use gantry_framework::parse::filter::{RowKey, RowSelection, parse_row_selection};
+use gantry_framework::spelling::abbreviations;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::HypervisorKind;
@@ -225,6 +228,9 @@ impl InstanceSelectionArgs {
             Mode::All => select_matching(ctx, |_| true).await?,
             Mode::Filter => select_by_filter(ctx, &self.names).await?,
             Mode::Tags => {
+                if ctx.dialect == Dialect::Gantry {
+                    refuse_names_among_tags(ctx, &self.names).await?;
+                }
                 select_matching(ctx, |instance| has_any(&instance.tags, &self.names)).await?
             }
             Mode::Nodes(role) => {
@@ -263,6 +269,27 @@ async fn select_by_name(
     Ok(targets)
 }
 
+/// `web1 --tags prod` looks as if it were about web1, but would select other instances.
+async fn refuse_names_among_tags(
+    ctx: &mut Context<'_>,
+    tags: &[String],
+) -> Result<(), CommandError> {
+    let instances: Vec<Candidate> = ctx.client().await?.list(&[]).await?;
+    let is_name = |word: &str| {
+        let mut names = instances.iter().flat_map(|other| abbreviations(other.name.as_str()));
+        names.any(|name| name == word)
+    };
+    let is_tag = |word: &String| instances.iter().any(|other| other.tags.contains(word));
+    match tags.iter().find(|word| is_name(word) && !is_tag(word)) {
+        None => Ok(()),
+        Some(name) => {
+            let text = format!("{name} is an instance, but --tags selects instances by their tags");
+            let hint = format!("to tag it, run `gantry instance add-tags {name} TAG`");
+            Err(CommandError::argument(text).hint(hint))
+        }
+    }
+}
+
 async fn select_by_filter(
     ctx: &mut Context<'_>,
     words: &[String],
@@ -270,7 +297,12 @@ async fn select_by_filter(
     let selection = parse_row_selection(words, true, RowKey::Name)?;
     let client = ctx.client().await?;
     Ok(match selection {
-        RowSelection::Filter(filter) => client.list_matching(filter).await?,
+        RowSelection::Filter(mut filter) => {
+            if ctx.dialect == Dialect::Gantry {
+                to_ganeti_filter(Resource::Instance, &mut filter)?;
+            }
+            client.list_matching(filter).await?
+        }
         RowSelection::Names(names) => client.list(&names).await?,
     })
 }

@@ -23,7 +23,7 @@ pub(crate) struct Args {
     instances: InstanceSelectionArgs,
     /// Time for the guest to shut down before it is killed; 0 kills it at once
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
-    timeout: Millis,
+    pub(super) timeout: Millis,
     /// Stop the instance even if it is marked offline
     #[arg(short, long)]
     force: bool,
@@ -34,7 +34,7 @@ pub(crate) struct Args {
     #[arg(long)]
     no_remember: bool,
     #[command(flatten)]
-    job: JobArgs,
+    pub(super) job: JobArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

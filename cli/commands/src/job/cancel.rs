@@ -30,7 +30,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     let kill = args.kill;
-    if kill && !args.yes_do_it {
+    if kill && !args.yes_do_it && !ctx.globals.yes {
         let text = "The --kill option must be confirmed with --yes-do-it";
         return Err(CommandError::argument(text));
     }

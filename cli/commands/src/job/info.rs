@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use gantry_client::{Client, ClientError};
 use gantry_framework::context::Context;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::progress::find_blocker;
 use gantry_framework::output::info::Info;
@@ -29,7 +30,10 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let jobs = fetch_jobs(&client, args.jobs).await?;
+    let jobs = match ctx.dialect {
+        Dialect::Gantry => client.query_jobs(args.jobs).await?.into_iter().map(Ok).collect(),
+        Dialect::Ganeti => fetch_jobs(&client, args.jobs).await?,
+    };
     if ctx.json() {
         let documents = jobs.iter().map(|lookup| match lookup {
             Ok(job) => job_to_json(job),
@@ -47,7 +51,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Ok(job) => job_info(job, find_blocker(&locks, job.id), &zone),
         Err(unknown) => Info::Text(format!("Job ID {unknown} not found")),
     });
-    ctx.print(&Info::List(trees.collect()).to_text())
+    let info = Info::List(trees.collect());
+    ctx.print_info(info)
 }
 
 /// Fetches the jobs in one request, or one by one if some job does not exist. An unknown job is

@@ -87,6 +87,6 @@ fn report_end(ctx: &mut Context<'_>, end: JobEnd) -> Result<(), CommandError> {
         return Ok(());
     }
     let job = end.job;
-    ctx.warn(&format!("Job {job} failed: {}", job_error_message(end)))?;
+    ctx.warn(&format!("Job {job} failed: {}", job_error_message(end, ctx.dialect)))?;
     Err(job_failed_error())
 }

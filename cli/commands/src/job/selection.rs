@@ -91,7 +91,7 @@ impl JobSelectionArgs {
             return Err(Fault::new(FaultCode::WrongState, text).into());
         }
         if !self.force {
-            let style = ListArgs::default().style(UnitsArgs::default(), ctx.io);
+            let style = ListArgs::default().style(UnitsArgs::default(), ctx);
             for line in format_query_table(&table, &style) {
                 ctx.print_line(&line)?;
             }

@@ -38,7 +38,7 @@ use crate::instance::add::IMAGE_DISK_SIZE;
 use crate::ssh::profile::{Profile, create_private_dir};
 
 /// The network of a new guest, unless another one is named.
-const DEFAULT_NETWORK: &str = "default";
+pub(crate) const DEFAULT_NETWORK: &str = "default";
 
 /// The account in an image whose own account Gantry does not know.
 const FALLBACK_USER: &str = "gantry";

@@ -4,10 +4,11 @@ use std::net::IpAddr;
 
 use gantry_client::View;
 use gantry_framework::context::Context;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::CommandError;
 use gantry_framework::history::AtArgs;
 use gantry_framework::output::json::table_document;
-use gantry_framework::output::values::or_none;
+use gantry_framework::output::values;
 use gantry_model::config::private_network::NodePort;
 use gantry_model::config::{Address, AddressRange, MacPrefix, NicMode, Subnet};
 use gantry_model::ids::{NetworkUuid, Serial};
@@ -113,9 +114,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // List all instances instead of querying by name, because one may have been removed meanwhile.
     let instances: Vec<InstanceNics> = client.list(&[]).await?;
     for network in NetworkDetails::from_table(&table)? {
-        let lines =
-            [address_lines(&network), group_lines(&network), instance_lines(&network, &instances)]
-                .concat();
+        let lines = [
+            address_lines(&network, ctx.dialect),
+            group_lines(&network),
+            instance_lines(&network, &instances, ctx.dialect),
+        ]
+        .concat();
         for line in &lines {
             ctx.print_line(line)?;
         }
@@ -123,18 +127,25 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     Ok(())
 }
 
-fn address_lines(network: &NetworkDetails) -> Vec<String> {
+fn or_none(value: Option<impl ToString>, dialect: Dialect) -> String {
+    match (value, dialect) {
+        (None, Dialect::Gantry) => "none".to_owned(),
+        (value, _) => values::or_none(value),
+    }
+}
+
+fn address_lines(network: &NetworkDetails, dialect: Dialect) -> Vec<String> {
     let free = network.free_count;
     let size = free.saturating_add(network.reserved_count);
     let mut lines = vec![
         format!("Network name: {}", network.name),
         format!("UUID: {}", network.uuid),
         format!("Serial number: {}", network.serial_no),
-        format!("  Subnet: {}", or_none(network.subnet)),
-        format!("  Gateway: {}", or_none(network.gateway)),
-        format!("  IPv6 Subnet: {}", or_none(network.subnet6)),
-        format!("  IPv6 Gateway: {}", or_none(network.gateway6)),
-        format!("  Mac Prefix: {}", or_none(network.mac_prefix)),
+        format!("  Subnet: {}", or_none(network.subnet, dialect)),
+        format!("  Gateway: {}", or_none(network.gateway, dialect)),
+        format!("  IPv6 Subnet: {}", or_none(network.subnet6, dialect)),
+        format!("  IPv6 Gateway: {}", or_none(network.gateway6, dialect)),
+        format!("  Mac Prefix: {}", or_none(network.mac_prefix, dialect)),
         format!("  Size: {size}"),
         format!("  Free: {free} ({:.2}%)", 100.0 * free as f64 / size.max(1) as f64),
     ];
@@ -182,13 +193,17 @@ fn group_lines(network: &NetworkDetails) -> Vec<String> {
     std::iter::once(format!("  {title}")).chain(lines).collect()
 }
 
-fn instance_lines(network: &NetworkDetails, instances: &[InstanceNics]) -> Vec<String> {
+fn instance_lines(
+    network: &NetworkDetails,
+    instances: &[InstanceNics],
+    dialect: Dialect,
+) -> Vec<String> {
     let line = |instance: &InstanceNics| {
         let nics = instance.ips.iter().zip(&instance.networks).enumerate();
         let nics = nics.filter(|(_, (_, id))| **id == Some(network.uuid));
         let nics = nics.map(|(index, (ip, _))| match instance.ip6s.get(index).copied().flatten() {
-            Some(ip6) => format!("{index}:{} {ip6}", or_none(*ip)),
-            None => format!("{index}:{}", or_none(*ip)),
+            Some(ip6) => format!("{index}:{} {ip6}", or_none(*ip, dialect)),
+            None => format!("{index}:{}", or_none(*ip, dialect)),
         });
         let nics: Vec<String> = nics.collect();
         (!nics.is_empty()).then(|| format!("    {}: {}", instance.name, nics.join(", ")))

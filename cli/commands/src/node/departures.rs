@@ -53,7 +53,7 @@ pub(crate) fn print_departures(
         Column::right("Time"),
         Column::left("Remark"),
     ];
-    format_table(&columns, &rows, true, None).iter().try_for_each(|line| ctx.print_line(line))
+    format_table(&columns, &rows, true, None).iter().try_for_each(|line| ctx.print_message(line))
 }
 
 /// The plan for `--json`.

@@ -72,7 +72,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let group = groups.iter().find(|group| group.name == node.group);
         nodes.push(node_info(&node, group));
     }
-    ctx.print(&args.roman.apply(Info::List(nodes)).to_text())
+    ctx.print_info(args.roman.apply(Info::List(nodes)))
 }
 
 /// Returns the node parameters. Values inherited from the group are marked as such; all other

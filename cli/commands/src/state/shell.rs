@@ -60,7 +60,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         if let Err(error) = shell.execute(ctx, verb, argument.trim()).await {
             has_failed = true;
-            for line in &error_lines(&error, false) {
+            for line in &error_lines(&error, ctx.dialect, false) {
                 ctx.warn(line)?;
             }
         }

@@ -14,6 +14,7 @@ use clap::{Arg, ArgAction, Command};
 use gantry_client::{Client, View};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
+use gantry_framework::listing::vocabulary::field_aliases;
 use gantry_framework::program::Program;
 use gantry_model::ids::JobId;
 use gantry_model::opcodes::JobStatus;
@@ -22,6 +23,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::catalogs::Catalog;
+use crate::dialect::respell;
 
 /// How long completion waits for object names. A local daemon needs a few milliseconds. A higher
 /// value makes the shell seem to hang; a lower one loses names on a busy machine.
@@ -29,6 +31,9 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A pseudo value name for arguments that only accept unfinished jobs.
 const UNFINISHED_JOB_VALUE_NAME: &str = "UNFINISHED_JOB";
+
+/// A pseudo value name for the value of `network=` in a list of keys.
+const NETWORK_KEY_VALUE_NAME: &str = "KEY=NETWORK";
 
 /// Print the possible completions of a command line
 ///
@@ -73,7 +78,8 @@ pub(crate) async fn run(
         None => (words, ""),
     };
     let program = Program::from_path(program.as_ref());
-    let expected = find_completions(program, command_of(program), previous, current);
+    let previous = if program == Program::Gantry { respell(previous) } else { previous.to_vec() };
+    let expected = find_completions(program, command_of(program), &previous, current);
     let mut candidates = expected.words;
     if let Some(catalog) = expected.catalog {
         let names = async {
@@ -81,11 +87,14 @@ pub(crate) async fn run(
             Some(catalog.query_names(&client, &expected.typed).await)
         };
         let names = tokio::time::timeout(catalog.timeout(), names).await;
-        candidates.extend(names.ok().flatten().unwrap_or_default());
+        let names = names.ok().flatten().unwrap_or_default();
+        let value = current.strip_prefix(&expected.prefix).unwrap_or(current);
+        let listed = catalog.list_prefix(value);
+        candidates.extend(names.iter().map(|name| format!("{listed}{name}")));
     } else if let Some(objects) = &expected.objects {
         let names = async {
             let client = ctx.client().await.ok()?;
-            query_names(&client, objects, &expected.noun).await
+            query_names(&client, program, objects, &expected.noun).await
         };
         // Ignore errors, which would only disturb the user's prompt.
         let names = tokio::time::timeout(QUERY_TIMEOUT, names).await;
@@ -110,7 +119,10 @@ fn list_prefix<'a>(objects: &str, value: &'a str) -> &'a str {
     let sign_len = usize::from(value.starts_with('+'));
     match objects {
         "FIELDS" => &value[..value.rfind(',').map_or(sign_len, |index| index + 1)],
-        "NODE,..." | "TAG,..." => &value[..value.rfind(',').map_or(0, |index| index + 1)],
+        NETWORK_KEY_VALUE_NAME => &value[..value.rfind('=').map_or(0, |index| index + 1)],
+        "NODE,..." | "NETWORK,..." | "TAG,..." => {
+            &value[..value.rfind(',').map_or(0, |index| index + 1)]
+        }
         "NODE[:NODE]" | "PRIMARY[:SECONDARY]" => {
             &value[..value.rfind(':').map_or(0, |index| index + 1)]
         }
@@ -223,7 +235,7 @@ fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
 impl Completions {
     fn add_values(&mut self, arg: &Arg, verb: &str, typed: &str) {
         self.words.extend(values::list_candidates(verb, arg, typed));
-        self.catalog = Catalog::for_argument(&self.noun, verb, arg.get_id().as_str());
+        self.catalog = Catalog::for_argument(&self.noun, verb, arg, typed);
         let values = arg.get_possible_values();
         if !values.is_empty() {
             let shown = values.iter().filter(|value| !value.is_hide_set());
@@ -232,6 +244,9 @@ impl Completions {
         }
         let name = arg.get_value_names().and_then(|names| names.first());
         self.objects = name.map(ToString::to_string);
+        if arg.get_long() == Some("net") && values::is_at_value_of("network", typed) {
+            self.objects = Some(NETWORK_KEY_VALUE_NAME.to_owned());
+        }
     }
 }
 
@@ -247,7 +262,12 @@ impl View for JobProgress {
 
 /// Queries the names of the objects that `value_name` stands for. Returns `None` if it does not
 /// stand for objects, or if the query fails.
-async fn query_names(client: &Client, value_name: &str, noun: &str) -> Option<Vec<String>> {
+async fn query_names(
+    client: &Client,
+    program: Program,
+    value_name: &str,
+    noun: &str,
+) -> Option<Vec<String>> {
     let column = |resource, field: &'static str| async move {
         client.list_column::<Value>(resource, field, &[]).await.ok()
     };
@@ -261,7 +281,9 @@ async fn query_names(client: &Client, value_name: &str, noun: &str) -> Option<Ve
             column(Resource::Node, "name").await?
         }
         "GROUP" => column(Resource::Group, "name").await?,
-        "NETWORK" => column(Resource::Network, "name").await?,
+        "NETWORK" | "NETWORK,..." | NETWORK_KEY_VALUE_NAME => {
+            column(Resource::Network, "name").await?
+        }
         "FILTER" => column(Resource::Filter, "uuid").await?,
         "JOB" | "JOBS" => column(Resource::Job, "id").await?,
         UNFINISHED_JOB_VALUE_NAME => {
@@ -281,7 +303,9 @@ async fn query_names(client: &Client, value_name: &str, noun: &str) -> Option<Ve
         "FIELD" | "FIELDS" => {
             let resource = Resource::ALL.into_iter().find(|resource| resource.as_str() == noun)?;
             let fields = client.query_fields(resource, &[]).await.ok()?.fields;
-            return Some(fields.into_iter().map(|field| field.name).collect());
+            let aliases = field_aliases(resource).iter().filter(|_| program == Program::Gantry);
+            let aliases = aliases.map(|(alias, _)| (*alias).to_owned());
+            return Some(aliases.chain(fields.into_iter().map(|field| field.name)).collect());
         }
         _ => return None,
     };
@@ -308,14 +332,14 @@ fn add_names(value: Value, names: &mut BTreeSet<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::app::build_command;
+    use crate::app::build_documented_command;
 
     fn complete_line(line: &str) -> Completions {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let (program, words) = words.split_first().expect("a program");
         let (current, previous) = words.split_last().expect("a word, perhaps empty");
         let program = Program::from_path(program.as_ref());
-        find_completions(program, build_command(program), previous, current)
+        find_completions(program, build_documented_command(program), previous, current)
     }
 
     // covers: C217
@@ -324,7 +348,7 @@ mod tests {
         let words = complete_line("gantry ").words;
         assert!(words.contains(&"instance".to_owned()) && !words.contains(&"complete".to_owned()));
         assert!(complete_line("gnt-instance ").words.contains(&"startup".to_owned()));
-        assert!(complete_line("gantry instance ").words.contains(&"startup".to_owned()));
+        assert!(complete_line("gantry instance ").words.contains(&"start".to_owned()));
     }
 
     // covers: C217
@@ -333,7 +357,7 @@ mod tests {
         for (line, objects, noun) in [
             ("gnt-instance startup ", "INSTANCE", "instance"),
             ("gnt-instance startup web1 ", "INSTANCE", "instance"),
-            ("gantry instance startup --submit ", "INSTANCE", "instance"),
+            ("gantry instance start --submit ", "INSTANCE", "instance"),
             ("gnt-job watch ", "JOB", "job"),
             ("gantry node list -o ", "FIELDS", "node"),
             ("gantry node list --output=", "FIELDS", "node"),
@@ -353,17 +377,28 @@ mod tests {
             ("gnt-instance reinstall --os-type=", Some(Catalog::Systems)),
             ("gnt-instance modify -o ", Some(Catalog::Systems)),
             ("gnt-os info ", Some(Catalog::Systems)),
-            ("gantry os modify ", Some(Catalog::Systems)),
-            ("gantry image remove ", Some(Catalog::Images)),
+            ("gantry os set ", Some(Catalog::Systems)),
+            ("gantry image delete ", Some(Catalog::Images)),
+            ("gantry instance create --image ", Some(Catalog::DiskImages)),
+            ("gantry launch ", Some(Catalog::DiskImages)),
+            ("gnt-instance add --cdrom ", Some(Catalog::Isos)),
+            ("gantry instance set --project ", Some(Catalog::Projects)),
+            ("gantry project add-member shop ", Some(Catalog::Users)),
+            ("gantry token delete ", Some(Catalog::Tokens)),
+            ("gantry notification test ", Some(Catalog::Receivers)),
+            ("gantry firewall show ", Some(Catalog::RuleSets)),
+            ("gantry snapshot restore web1 ", Some(Catalog::Snapshots)),
+            ("gantry project create ", None),
+            ("gantry user create ", None),
             ("gnt-instance revert-snapshot web1 ", Some(Catalog::Snapshots)),
             ("gnt-instance remove-snapshot web1 ", Some(Catalog::Snapshots)),
-            ("gantry repository modify ", Some(Catalog::Repositories)),
-            ("gantry repository remove ", Some(Catalog::Repositories)),
+            ("gantry repository set ", Some(Catalog::Repositories)),
+            ("gantry repository delete ", Some(Catalog::Repositories)),
             ("gnt-backup catalog -r ", Some(Catalog::Repositories)),
             ("gnt-backup restore --backup ", Some(Catalog::Backups)),
             ("gnt-instance snapshot web1 ", None),
             ("gantry image capture web1 ", None),
-            ("gantry repository add ", None),
+            ("gantry repository create ", None),
         ] {
             assert_eq!(complete_line(line).catalog, catalog, "{line}");
         }

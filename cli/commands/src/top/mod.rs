@@ -10,4 +10,5 @@ pub(crate) mod install;
 pub(crate) mod join;
 pub(crate) mod monitor;
 pub(crate) mod simulate;
+pub(crate) mod status;
 pub(crate) mod uninstall;

@@ -32,8 +32,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(document);
         return Ok(());
     }
-    let text = describe(&record, &(ctx.io.time_zone)()).to_text();
-    ctx.print(&text)
+    let info = describe(&record, &(ctx.io.time_zone)());
+    ctx.print_info(info)
 }
 
 fn describe(record: &WorkflowRecord, zone: &TimeZone) -> Info {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_client::{Client, ClientError};
-use gantry_commands::{Connect, ExitCode, Io, ScreenSize, Terminal, run};
+use gantry_commands::{Connect, DIALECT_VARIABLE, ExitCode, Io, ScreenSize, Terminal, run};
 use gantry_model::units::Timestamp;
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
@@ -141,6 +141,7 @@ impl Connect for FakeConnector {
 }
 
 impl Session {
+    /// A session in which `gantry` has Ganeti's dialect.
     pub(crate) fn new() -> Self {
         Self {
             cluster: FakeCluster::new(),
@@ -150,10 +151,15 @@ impl Session {
             stdin_is_terminal: false,
             stdout_is_terminal: false,
             stderr_is_terminal: false,
-            env: BTreeMap::new(),
+            env: BTreeMap::from([(DIALECT_VARIABLE.to_owned(), "ganeti".to_owned())]),
             interrupted: false,
             raw_mode_counts: Arc::default(),
         }
+    }
+
+    pub(crate) fn in_gantrys_dialect(mut self) -> Self {
+        self.env.remove(DIALECT_VARIABLE);
+        self
     }
 
     /// A session whose stdin is a terminal on which the user types `text`.

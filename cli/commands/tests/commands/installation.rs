@@ -86,7 +86,7 @@ async fn every_program_and_command_has_a_man_page() {
         let text = read_to_string(root.path.join(format!("usr/local/share/man/man8/{name}.8")));
         text.unwrap_or_else(|error| panic!("{name}: {error}"))
     };
-    for name in ["gantry", "gantry-instance-add", "gantry-doctor", "gnt-cluster", "hbal"] {
+    for name in ["gantry", "gantry-instance-create", "gantry-doctor", "gnt-cluster", "hbal"] {
         let text = page(name);
         assert!(text.contains(".SH SYNOPSIS") && text.contains(".TH"), "{name}: {text}");
     }

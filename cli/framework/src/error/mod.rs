@@ -4,6 +4,7 @@
 //! the message ([`crate::error::text`]), and hints on what to do next. All conversions from library
 //! errors are in this module.
 
+mod plain;
 pub mod text;
 
 use gantry_client::ClientError;

@@ -7,7 +7,8 @@ use gantry_model::params::ParamError;
 use gantry_wire::{AskError, ErrorChain, Message as _, NotDelivered};
 use owo_colors::OwoColorize as _;
 
-use crate::error::{CommandError, Failure};
+use crate::dialect::Dialect;
+use crate::error::{CommandError, Failure, plain};
 use crate::machine::MachineErrorKind;
 use crate::parse::ParseErrorClass;
 use crate::parse::filter::RowSelectionError;
@@ -18,24 +19,39 @@ pub const NOTHING_SELECTED: &str = "Selection filter does not match any instance
 
 /// Formats an error and its hints for stderr. A failure that was already reported has no message.
 #[must_use]
-pub fn error_lines(error: &CommandError, coloured: bool) -> Vec<String> {
-    let mut lines = failure_lines(&error.error);
-    if let Some(first) = lines.first_mut()
-        && coloured
-    {
-        *first = first.red().to_string();
+pub fn error_lines(error: &CommandError, dialect: Dialect, coloured: bool) -> Vec<String> {
+    let mut lines = failure_lines(&error.error, dialect);
+    if let Some(first) = lines.first_mut() {
+        if dialect == Dialect::Gantry {
+            first.insert_str(0, "error: ");
+        }
+        if coloured {
+            *first = first.red().to_string();
+        }
     }
-    for hint in &error.hints {
-        let label = if coloured { "Hint:".cyan().to_string() } else { "Hint:".to_owned() };
-        lines.push(format!("{label} {hint}"));
-    }
+    let label = if dialect == Dialect::Gantry { "hint:" } else { "Hint:" };
+    let label = if coloured { label.cyan().to_string() } else { label.to_owned() };
+    lines.extend(error.hints.iter().map(|hint| format!("{label} {hint}")));
     lines
 }
 
 /// Formats a failure without hints or colours.
 #[must_use]
-pub fn failure_lines(failure: &Failure) -> Vec<String> {
-    failure_text(failure).iter().flat_map(|text| text.lines()).map(elide_long_words).collect()
+pub fn failure_lines(failure: &Failure, dialect: Dialect) -> Vec<String> {
+    let text = match dialect {
+        Dialect::Gantry => plain::describe_failure(failure),
+        Dialect::Ganeti => failure_text(failure),
+    };
+    text.iter().flat_map(|text| text.lines()).map(elide_long_words).collect()
+}
+
+/// Formats the fault of a job that the master has not accepted.
+#[must_use]
+pub fn rejection_text(fault: &Fault, dialect: Dialect) -> String {
+    match dialect {
+        Dialect::Gantry => plain::describe_fault(fault),
+        Dialect::Ganeti => fault_text(fault),
+    }
 }
 
 /// Maximum length of a word that is printed in full, enough for any file name. Without a limit, a
@@ -209,7 +225,7 @@ fn corrupt_config_text(details: &str) -> String {
     format!("Corrupt configuration file: {details}\nAborting.")
 }
 
-fn fault_details(fault: &Fault) -> String {
+pub(super) fn fault_details(fault: &Fault) -> String {
     let mut details = fault.message.clone();
     for cause in &fault.chain {
         details.push_str("\n  caused by: ");
@@ -325,7 +341,7 @@ mod tests {
     use super::*;
 
     fn text(error: impl Into<CommandError>) -> String {
-        error_lines(&error.into(), false).join("\n")
+        error_lines(&error.into(), Dialect::Ganeti, false).join("\n")
     }
 
     #[test]
@@ -414,7 +430,7 @@ mod tests {
     #[test]
     fn colours_are_used_only_if_enabled() {
         let error = CommandError::argument("x").hint("y");
-        assert!(!error_lines(&error, false).join("").contains('\u{1b}'));
-        assert!(error_lines(&error, true).join("").contains('\u{1b}'));
+        assert!(!error_lines(&error, Dialect::Ganeti, false).join("").contains('\u{1b}'));
+        assert!(error_lines(&error, Dialect::Ganeti, true).join("").contains('\u{1b}'));
     }
 }

@@ -15,7 +15,8 @@ use super::prefetch::PrefetchedEnds;
 use super::progress::{Detail, JobEnd, follow, follow_unless_ended, is_success, job_error_message};
 use super::status_line::BatchPosition;
 use crate::context::Context;
-use crate::error::text::fault_text;
+use crate::dialect::Dialect;
+use crate::error::text::rejection_text;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::{JobArgs, SubmitArgs};
 use crate::output::json::fault_document;
@@ -202,7 +203,8 @@ impl JobBatch {
                     self.documents.push(json!({"name": name, "job": job, "status": "queued"}));
                 }
                 Err(fault) => {
-                    ctx.warn(&format!("Failure for {name}: {}", fault_text(&fault)))?;
+                    let text = rejection_text(&fault, ctx.dialect);
+                    ctx.warn(&format!("Failure for {name}: {text}"))?;
                     self.record_rejection(&name, &fault);
                 }
             }
@@ -235,7 +237,7 @@ impl JobBatch {
                     self.wait_one(ctx, &name, job, BatchPosition { nth, n_jobs }, end).await?;
                 }
                 Err(fault) => {
-                    let text = fault_text(&fault);
+                    let text = rejection_text(&fault, ctx.dialect);
                     ctx.warn(&format!("Failed to submit job for {name}: {text}"))?;
                     self.record_rejection(&name, &fault);
                 }
@@ -261,7 +263,11 @@ impl JobBatch {
             // The job may be of any kind. Only a modification has a result of this type.
             let changes = end.output::<InstanceSetParams>().ok().flatten().unwrap_or_default();
             for names in changes.iter().filter_map(ParameterChange::pending_restart) {
+                let names = ctx.dialect.reword_parameters(names);
                 ctx.print_line(&format!("{name} needs a restart for {names}."))?;
+            }
+            if ctx.dialect == Dialect::Gantry {
+                ctx.print_line(&format!("Job {job} for {name} has succeeded"))?;
             }
             return Ok(());
         }
@@ -269,7 +275,11 @@ impl JobBatch {
         if let Some(fault) = &end.fault {
             self.record_unknown_entity(fault);
         }
-        ctx.warn(&format!("Job {job} for {name} has failed: {}", job_error_message(end)))?;
+        let message = job_error_message(end, ctx.dialect);
+        ctx.warn(&match ctx.dialect {
+            Dialect::Gantry => format!("error: {name}: {message} (job {job})"),
+            Dialect::Ganeti => format!("Job {job} for {name} has failed: {message}"),
+        })?;
         Ok(())
     }
 

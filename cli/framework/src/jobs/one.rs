@@ -107,8 +107,16 @@ pub async fn run_modify(
     ctx.print_line(&format!("Modified {object}"))?;
     for change in changes {
         match change.pending_restart() {
-            Some(names) => ctx.print_line(&format!("The guest needs a restart for {names}."))?,
-            None => ctx.print_line(&format!(" - {:<5} -> {}", change.name, change.value))?,
+            Some(names) => {
+                let names = ctx.dialect.reword_parameters(names);
+                ctx.print_line(&format!("The guest needs a restart for {names}."))?;
+            }
+            None => {
+                let name = ctx.dialect.reword_parameters(&change.name);
+                let value = change.value.to_string();
+                let value = ctx.dialect.reword_value(&value);
+                ctx.print_line(&format!(" - {name:<5} -> {value}"))?;
+            }
         }
     }
     Ok(())

@@ -30,7 +30,7 @@ pub(super) async fn show_plans(
             documents.push(document);
         } else {
             for line in format_plan(&plan) {
-                ctx.print_line(&line)?;
+                ctx.print_message(&line)?;
             }
         }
     }

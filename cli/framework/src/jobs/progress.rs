@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::status_line::{BatchPosition, StatusLine};
 use crate::context::Context;
+use crate::dialect::Dialect;
 use crate::error::text::failure_lines;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::output::json::{fault_document, log_document};
@@ -93,10 +94,10 @@ pub fn is_success(end: &JobEnd) -> bool {
 }
 
 /// The job's error message without hints. Empty if the job succeeded.
-pub fn job_error_message(end: JobEnd) -> String {
+pub fn job_error_message(end: JobEnd, dialect: Dialect) -> String {
     match end.into_result() {
         Ok(_) => String::new(),
-        Err(error) => failure_lines(&error.error).join("\n"),
+        Err(error) => failure_lines(&error.error, dialect).join("\n"),
     }
 }
 
@@ -206,8 +207,7 @@ pub(super) async fn follow_unless_ended(
                 if status_line.has_bar() && ctx.io.stdout_is_terminal {
                     continue;
                 }
-                let time = format_log_time(line.at, &(ctx.io.time_zone)());
-                ctx.print_line(&format!("{time} {}", line_text(line)))?;
+                print_log_line(ctx, line)?;
             }
             if change.log.is_empty() {
                 for notice in notices.take_due_notices(job, &change) {
@@ -229,6 +229,17 @@ pub(super) async fn follow_unless_ended(
     }
     let text = format!("the watch of job {job} ended before the job");
     Err(CommandError::new(CommandErrorKind::Internal, Failure::Bug(text)))
+}
+
+fn print_log_line(ctx: &mut Context<'_>, line: &LogLine) -> Result<(), CommandError> {
+    match (ctx.dialect, line.kind) {
+        (Dialect::Gantry, LogKind::Warning) => ctx.warn(&format!("warning: {}", line.text)),
+        (Dialect::Gantry, _) => ctx.print_message(line.text.trim_start_matches("* ")),
+        (Dialect::Ganeti, _) => {
+            let time = format_log_time(line.at, &(ctx.io.time_zone)());
+            ctx.print_line(&format!("{time} {}", line_text(line)))
+        }
+    }
 }
 
 /// Formats a log line with the prefix for its kind.

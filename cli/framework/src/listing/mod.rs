@@ -2,19 +2,22 @@
 
 pub mod columns;
 pub mod rows;
+pub mod vocabulary;
 
 use gantry_model::messages::{Fields, QueryTable};
-use gantry_model::query::{FieldDef, FieldKind, Filter, Resource, Table};
+use gantry_model::query::{Cell, FieldDef, FieldKind, Filter, Resource, Table};
 use serde_json::{Value, json};
 
 use crate::context::Context;
+use crate::dialect::Dialect;
 use crate::error::text::elide_long_words;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::{FieldsArgs, HeaderArgs, ListArgs, UnitsArgs};
-use crate::output::cells::{ListStyle, format_query_table};
+use crate::output::cells::{ListStyle, format_query_table, format_record};
 use crate::output::json::table_document;
 use crate::output::table::{Column, format_table};
 use crate::parse::filter::RowSelection;
+use crate::spelling::find_nearest;
 
 /// The rows, columns and format of a list.
 #[derive(Clone, Debug)]
@@ -62,7 +65,7 @@ impl<'a> Listing<'a> {
 pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), CommandError> {
     let Listing { resource, selection, extra_filter, archived, default_fields, args, units } =
         listing;
-    let (names, filter) = match (selection, extra_filter) {
+    let (names, mut filter) = match (selection, extra_filter) {
         (RowSelection::Names(names), extra) => (names, extra),
         (RowSelection::Filter(filter), None) => (Vec::new(), Some(filter)),
         (RowSelection::Filter(filter), Some(extra)) => {
@@ -70,16 +73,26 @@ pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), Com
         }
     };
     ctx.record_typed_names(resource, &names);
-    let mut fields = args.fields(default_fields);
+    let is_plain = ctx.dialect == Dialect::Gantry;
+    let plain_defaults = vocabulary::default_fields(resource).filter(|_| is_plain);
+    let mut fields = args.fields(plain_defaults.unwrap_or(default_fields));
     if archived && !fields.is_empty() && !fields.iter().any(|field| field == ARCHIVED_FIELD) {
         fields.push(ARCHIVED_FIELD.to_owned());
     }
     let column_specs = &fields;
-    let fields = columns::query_fields(&fields);
+    let asked = columns::query_fields(&fields);
+    let mut fields = asked.clone();
+    if is_plain {
+        fields = asked.iter().map(|field| vocabulary::to_ganeti_field(resource, field)).collect();
+        filter.iter_mut().try_for_each(|filter| vocabulary::to_ganeti_filter(resource, filter))?;
+    }
     let query = QueryTable { resource, fields, names, archived, filter, from: None, at: None };
     let mut table = ctx.client().await?.query_table(&query).await?;
+    if is_plain {
+        vocabulary::to_plain_table(resource, &asked, &mut table);
+    }
     columns::apply_specs(&mut table, column_specs);
-    let style = ListStyle { resource: Some(resource), ..args.style(units, ctx.io) };
+    let style = ListStyle { resource: Some(resource), ..args.style(units, ctx) };
     show(ctx, &table, &style)
 }
 
@@ -95,6 +108,9 @@ pub fn show(ctx: &mut Context<'_>, table: &Table, style: &ListStyle) -> Result<(
     if let Some(caveat) = &table.caveat {
         ctx.warn(&format!("Note: {caveat}."))?;
     }
+    if let Some(name) = ctx.shown_row.take() {
+        return show_row(ctx, table, style, &name);
+    }
     if ctx.json() {
         ctx.set_document(table_document(table));
     } else {
@@ -107,6 +123,32 @@ pub fn show(ctx: &mut Context<'_>, table: &Table, style: &ListStyle) -> Result<(
     fail_on_unknown(table.unknown_fields.clone())
 }
 
+/// Prints the row that has `name` in its first column.
+fn show_row(
+    ctx: &mut Context<'_>,
+    table: &Table,
+    style: &ListStyle,
+    name: &str,
+) -> Result<(), CommandError> {
+    let names = table.rows.iter().map(|row| match row.first() {
+        Some(Cell::Value(Value::String(name))) => name.as_str(),
+        _ => "",
+    });
+    let names: Vec<&str> = names.collect();
+    let Some((row, _)) = table.rows.iter().zip(&names).find(|(_, other)| **other == name) else {
+        let kind = table.fields.first().map(|field| field.title.to_lowercase());
+        let error =
+            CommandError::argument(format!("there is no {} {name}", kind.unwrap_or_default()));
+        let hints = find_nearest(name, &names).map(|near| format!("did you mean '{near}'?"));
+        return Err(CommandError { hints: hints.into_iter().collect(), ..error });
+    };
+    if ctx.json() {
+        ctx.set_document(table_document(&Table { rows: vec![row.clone()], ..table.clone() }));
+        return Ok(());
+    }
+    format_record(&table.fields, row, style).iter().try_for_each(|line| ctx.print_line(line))
+}
+
 /// Lists the named fields of a resource, or all fields if none is named.
 ///
 /// # Errors
@@ -117,7 +159,14 @@ pub async fn list_fields(
     fields_args: &FieldsArgs,
 ) -> Result<(), CommandError> {
     ctx.record_typed_names(resource, &[]);
-    let answer = ctx.client().await?.query_fields(resource, &fields_args.fields).await?;
+    let mut answer = ctx.client().await?.query_fields(resource, &fields_args.fields).await?;
+    if ctx.dialect == Dialect::Gantry {
+        for (plain, ganeti) in vocabulary::field_aliases(resource).iter().rev() {
+            if let Some(field) = answer.fields.iter().find(|field| field.name == *ganeti).cloned() {
+                answer.fields.insert(0, FieldDef { name: (*plain).to_owned(), ..field });
+            }
+        }
+    }
     show_fields(ctx, answer, &fields_args.headers)
 }
 

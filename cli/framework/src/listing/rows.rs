@@ -44,7 +44,7 @@ pub fn show_rows_with_units<T>(
     units: UnitsArgs,
 ) -> Result<(), CommandError> {
     let all_fields: Vec<&str> = columns.iter().map(|column| column.name).collect();
-    let style = args.style(units, ctx.io);
+    let style = args.style(units, ctx);
     show(ctx, &build_table(columns, rows, &args.fields(&all_fields)), &style)
 }
 
@@ -79,7 +79,7 @@ pub fn show_rows_with_defaults_and_units<T>(
     units: UnitsArgs,
 ) -> Result<(), CommandError> {
     let fields = all_fields_if_empty(columns, args.fields(default_fields));
-    let style = args.style(units, ctx.io);
+    let style = args.style(units, ctx);
     show(ctx, &build_table(columns, rows, &fields), &style)
 }
 

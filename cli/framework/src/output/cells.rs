@@ -7,9 +7,11 @@ use gantry_model::units::{MiB, Timestamp};
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
+use super::plain;
 use super::python::python_repr;
-use super::table::{Column, format_table};
+use super::table::{Column, format_plain_table, format_table};
 use super::time::{format_time, format_time_exact};
+use crate::dialect::Dialect;
 use crate::parse::size::{Unit, format_size};
 
 /// Formatting options for a list.
@@ -27,6 +29,7 @@ pub struct ListStyle {
     pub time_zone: fn() -> TimeZone,
     /// The listed resource. `None` for a table that the command has built itself.
     pub resource: Option<Resource>,
+    pub dialect: Dialect,
 }
 
 /// Formats a query result as lines of text.
@@ -50,7 +53,21 @@ pub fn format_query_table(table: &Table, style: &ListStyle) -> Vec<String> {
                 .collect()
         })
         .collect();
-    format_table(&columns, &rows, style.headers, style.separator.as_deref())
+    let separator = style.separator.as_deref();
+    match style.dialect {
+        Dialect::Gantry => format_plain_table(&columns, &rows, style.headers, separator),
+        Dialect::Ganeti => format_table(&columns, &rows, style.headers, separator),
+    }
+}
+
+/// Formats one row with a line for each field.
+#[must_use]
+pub fn format_record(fields: &[FieldDef], row: &[Cell], style: &ListStyle) -> Vec<String> {
+    let line = |(field, cell): (&FieldDef, &Cell)| {
+        vec![format!("{}:", field.name.replace('_', " ")), cell_text(cell, field, style).into()]
+    };
+    let lines: Vec<Vec<String>> = fields.iter().zip(row).map(line).collect();
+    format_table(&[Column::left(""), Column::left("")], &lines, false, None)
 }
 
 fn is_right_aligned(kind: FieldKind) -> bool {
@@ -63,6 +80,11 @@ fn is_right_aligned(kind: FieldKind) -> bool {
 fn cell_text<'a>(cell: &'a Cell, field: &FieldDef, style: &ListStyle) -> Cow<'a, str> {
     let placeholder = |symbol, word| Cow::Borrowed(if style.verbose { word } else { symbol });
     match cell {
+        Cell::Value(value) if style.dialect == Dialect::Gantry => {
+            Cow::Owned(plain_value_text(value, field, style))
+        }
+        Cell::NoData if style.dialect == Dialect::Gantry => Cow::Borrowed("unknown"),
+        Cell::Offline if style.dialect == Dialect::Gantry => Cow::Borrowed("offline"),
         Cell::Value(Value::String(text))
             if !text.bytes().any(|byte| matches!(byte, b'\n' | b'\r')) =>
         {
@@ -73,6 +95,27 @@ fn cell_text<'a>(cell: &'a Cell, field: &FieldDef, style: &ListStyle) -> Cow<'a,
         Cell::NoData => placeholder("?", "(nodata)"),
         Cell::Unavailable => placeholder("-", "(unavail)"),
         Cell::Offline => placeholder("*", "(offline)"),
+    }
+}
+
+fn plain_value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
+    let size = |mib: &Value| match (mib.as_u64(), style.unit) {
+        (Some(mib), Unit::H) => plain::format_size(MiB(mib)),
+        (Some(mib), unit) => format_size(MiB(mib), unit),
+        (None, _) => plain::format_value(mib),
+    };
+    match (field.kind, value) {
+        (FieldKind::Unit, _) => size(value),
+        (FieldKind::Timestamp, Value::Number(_)) => value_text(value, field, style),
+        (_, Value::Array(sizes)) if field.name == "disk.sizes" => {
+            plain::format_value(&sizes.iter().map(size).collect())
+        }
+        (_, Value::Array(times)) if TIMESTAMP_LIST_FIELDS.contains(&field.name.as_str()) => {
+            let zone = (style.time_zone)();
+            let times = times.iter().map(|time| format_timestamp_pair(time, &zone));
+            plain::format_value(&times.collect())
+        }
+        _ => plain::format_value(value),
     }
 }
 
@@ -206,6 +249,7 @@ mod tests {
             verbose: false,
             time_zone: || TimeZone::UTC,
             resource: None,
+            dialect: Dialect::Ganeti,
         }
     }
 

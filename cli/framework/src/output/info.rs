@@ -102,6 +102,28 @@ impl Info {
         }
     }
 
+    /// Replaces Python's spellings, such as `None` and `['a']`, with plain words.
+    #[must_use]
+    pub fn into_plain_words(self) -> Self {
+        let plain = |text: String| match text.as_str() {
+            "True" => "yes".to_owned(),
+            "False" => "no".to_owned(),
+            "None" | "" => "none".to_owned(),
+            _ => text,
+        };
+        match self {
+            Self::Text(text) | Self::Padded(_, text) => Self::Text(plain(text)),
+            Self::Inherited(value) => Self::Inherited(plain(value)),
+            Self::Inline(items) => Self::Text(plain(items.join(", "))),
+            Self::List(items) => {
+                Self::List(items.into_iter().map(Self::into_plain_words).collect())
+            }
+            Self::Map(entries) => Self::Map(
+                entries.into_iter().map(|(key, value)| (key, value.into_plain_words())).collect(),
+            ),
+        }
+    }
+
     /// Renders the tree. Every line ends with a newline.
     #[must_use]
     pub fn to_text(&self) -> String {

@@ -1,5 +1,7 @@
 //! Plain-text tables in Ganeti's format.
 
+use super::plain::format_heading;
+
 /// The header and alignment of a table column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
@@ -31,6 +33,29 @@ pub fn format_table<T: AsRef<str>>(
     headers: bool,
     separator: Option<&str>,
 ) -> Vec<String> {
+    format_with_gap(columns, rows, headers, separator, " ")
+}
+
+/// Formats a table in `gantry`'s dialect. Its cells can have spaces, so two stand between columns.
+#[must_use]
+pub fn format_plain_table<T: AsRef<str>>(
+    columns: &[Column],
+    rows: &[Vec<T>],
+    headers: bool,
+    separator: Option<&str>,
+) -> Vec<String> {
+    let with_heading = |column: &Column| Column { title: format_heading(&column.title), ..*column };
+    let columns: Vec<Column> = columns.iter().map(with_heading).collect();
+    format_with_gap(&columns, rows, headers, separator, "  ")
+}
+
+fn format_with_gap<T: AsRef<str>>(
+    columns: &[Column],
+    rows: &[Vec<T>],
+    headers: bool,
+    separator: Option<&str>,
+    gap: &str,
+) -> Vec<String> {
     let titles: Vec<&str> = columns.iter().map(|column| column.title.as_str()).collect();
     let titles = headers.then_some(titles.as_slice());
     let mut widths = vec![0; columns.len()];
@@ -47,7 +72,7 @@ pub fn format_table<T: AsRef<str>>(
     {
         *width = 0;
     }
-    let layout = Layout { columns, widths, separator: separator.unwrap_or(" ") };
+    let layout = Layout { columns, widths, separator: separator.unwrap_or(gap) };
     let header = titles.map(|titles| layout.format_line(titles));
     header.into_iter().chain(rows.iter().map(|row| layout.format_line(row))).collect()
 }

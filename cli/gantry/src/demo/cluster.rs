@@ -252,11 +252,8 @@ impl DemoCluster {
 
     /// Waits until every node has reported.
     pub(super) async fn wait_for_nodes(&self) -> Result<(), DaemonError> {
-        let have_all_reported = |list: &str| {
-            let values: Vec<&str> = list.split_whitespace().collect();
-            values.len() == self.nodes.len() && !values.contains(&"?")
-        };
-        let memory = ["node", "list", "--no-headers", "-o", "mtotal"];
+        let have_all_reported = |list: &str| list.matches("iB\n").count() == self.nodes.len();
+        let memory = ["node", "list", "--no-headers", "-o", "memory"];
         self.poll(&memory, START_TIMEOUT, have_all_reported).await
     }
 
@@ -290,7 +287,7 @@ impl DemoCluster {
         print(&format!("Password:     {}", web.password));
         // Guests outlive their daemons.
         print(&format!(
-            "End it:       {program} --state-dir {state} instance shutdown --all --force-multiple \
+            "End it:       {program} --state-dir {state} instance stop --all --yes \
              --timeout 0; kill {}; rm -r {}",
             pids.join(" "),
             self.directory.display()

@@ -146,7 +146,7 @@ pub(super) async fn remove_all(cluster: &DemoCluster, print: Printer<'_>) {
         cluster.poll(&statuses, REMOVAL_TIMEOUT, is_idle).await?;
         let names = cluster.query(&["instance", "list", "--no-headers", "-o", "name"]).await?;
         for name in names.split_whitespace() {
-            cluster.run(&["instance", "remove", "-f", "--shutdown-timeout", "0", name]).await?;
+            cluster.run(&["instance", "delete", "--yes", "--shutdown-timeout", "0", name]).await?;
         }
         Ok::<(), DaemonError>(())
     };

@@ -18,7 +18,7 @@ const COLUMNS_MAX: usize = 96;
 /// How long the installer may take to reach its pause, and the nodes to elect a master.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-const INSTANCE_LIST: [&str; 4] = ["instance", "list", "-o", "name,pnode,status"];
+const INSTANCE_LIST: [&str; 4] = ["instance", "list", "-o", "name,node,status"];
 
 pub(super) async fn tell(
     cluster: &mut DemoCluster,
@@ -63,7 +63,7 @@ async fn start_cluster(
     ];
     cluster.init_and_join(kind.hypervisor(), settings.as_flattened(), print).await?;
     guests::write_os_definition(cluster)?;
-    show(cluster, &["node", "list", "-o", "name,master"], print).await
+    show(cluster, &["node", "list", "-o", "name,role"], print).await
 }
 
 /// Starts `web1` on node2, and lets it count if it has a console.
@@ -74,11 +74,11 @@ async fn start_guest(
 ) -> Result<Option<Counter>, DaemonError> {
     print_heading("A guest starts on node2", print);
     let boot_files = guests::boot_parameters(cluster.directory());
-    let mut add = vec!["instance", "add", "-n", "node2", "-o", "demo"];
+    let mut add = vec!["instance", "create", "--node", "node2", "-o", "demo"];
     if kind == GuestKind::Linux {
-        add.extend(["-t", "diskless", "-H", &boot_files]);
+        add.extend(["--storage", "diskless", "-H", &boot_files]);
     } else {
-        add.extend(["-s", "4M"]);
+        add.extend(["--disk", "4M"]);
     }
     add.push("web1");
     cluster.expect_guests();
@@ -113,7 +113,7 @@ async fn migrate_guest(
     print: Printer<'_>,
 ) -> Result<(), DaemonError> {
     print_heading("The guest moves to node3 while it runs", print);
-    let log = run(cluster, &["instance", "migrate", "-f", "-n", "node3", "web1"], print).await?;
+    let log = run(cluster, &["instance", "migrate", "web1", "node3"], print).await?;
     print_excerpt(&log, "memory transfer ", print);
     show(cluster, &INSTANCE_LIST, print).await?;
     let Some(counter) = counter else { return Ok(()) };
@@ -136,13 +136,14 @@ async fn kill_master(
     print("The job installs a second guest. Its installer pauses halfway, until the demo lets it");
     print("continue.");
     guests::pause_installer(cluster)?;
-    let add = ["instance", "add", "--submit", "-n", "node2", "-o", "demo", "-s", "4M", "db1"];
+    let add =
+        ["instance", "create", "--submit", "--node", "node2", "-o", "demo", "--disk", "4M", "db1"];
     let submitted = run(cluster, &add, print).await?;
     let job = submitted.lines().find_map(|line| line.strip_prefix("JobID: "));
     let job = job.ok_or_else(|| DaemonError::Input(format!("no job number in {submitted:?}")))?;
     print(&format!("  JobID: {job}"));
     let has_paused = |log: &str| log.contains(guests::INSTALLER_PAUSES);
-    cluster.poll(&["job", "info", job], EVENT_TIMEOUT, has_paused).await?;
+    cluster.poll(&["job", "show", job], EVENT_TIMEOUT, has_paused).await?;
     print(&format!("The job's log has reached \"{}\".", guests::INSTALLER_PAUSES));
     let get_master = ["cluster", "getmaster"];
     show(cluster, &get_master, print).await?;
@@ -165,7 +166,7 @@ async fn kill_master(
     print_heading("The old master rejoins the cluster", print);
     cluster.start_daemon(1, print).await?;
     cluster.wait_for_nodes().await?;
-    show(cluster, &["node", "list", "-o", "name,master"], print).await?;
+    show(cluster, &["node", "list", "-o", "name,role"], print).await?;
     show(cluster, &INSTANCE_LIST, print).await?;
     if let Some(counter) = counter
         && let Some(number) = counter.wait_for_more(1).await?.last()
@@ -212,7 +213,7 @@ async fn show(
 /// hidden.
 fn print_excerpt(log: &str, subject: &str, print: Printer<'_>) {
     for line in log.lines() {
-        if let Some(start) = line.find("WARNING").or_else(|| line.find(subject)) {
+        if let Some(start) = line.find("warning").or_else(|| line.find(subject)) {
             print(&format!("  {}", &line[start..]));
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_api as api;
 use gantry_client::Client;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::text::failure_lines;
 use gantry_framework::error::{CommandError, Failure};
 use gantry_model::errors::{Fault, FaultCode};
@@ -100,10 +101,9 @@ pub fn propose_moves(
             Failure::Client(_) => FaultCode::NotDelivered,
             _ => FaultCode::InternalError,
         };
-        failure
-            .fault()
-            .cloned()
-            .unwrap_or_else(|| Fault::new(code, failure_lines(&failure.error).join(" ")))
+        failure.fault().cloned().unwrap_or_else(|| {
+            Fault::new(code, failure_lines(&failure.error, Dialect::Ganeti).join(" "))
+        })
     };
     Box::pin(async move { proposing.await.map_err(fault) })
 }

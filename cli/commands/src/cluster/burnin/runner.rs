@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gantry_client::View;
 use gantry_framework::context::Context;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::text::failure_lines;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{run_many_jobs, run_quietly};
@@ -49,7 +50,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if let (Err(_), Err(removal_error)) = (&result, &removed) {
         ctx.warn(&format!(
             "The removal failed too: {}",
-            failure_lines(&removal_error.error).join(" ")
+            failure_lines(&removal_error.error, Dialect::Ganeti).join(" ")
         ))?;
     }
     result.and(removed)?;

@@ -162,7 +162,7 @@ impl Watch<'_> {
         // Lines below the screen must not widen the columns.
         let size = ctx.io.terminal.screen_size().unwrap_or(DEFAULT_SIZE);
         actors.truncate(usize::from(size.rows));
-        let style = self.list.style(UnitsArgs::default(), ctx.io);
+        let style = self.list.style(UnitsArgs::default(), ctx);
         if self.list.output.is_none() {
             let essential = ESSENTIAL_FIELDS.map(str::to_owned).to_vec();
             let table = format_rows(COLUMNS, essential, &actors, &style);

@@ -17,10 +17,12 @@ pub(super) fn list_candidates(verb: &str, arg: &Arg, typed: &str) -> Vec<String>
     let value_name = arg.get_value_names().and_then(|names| names.first());
     let names_hypervisor = value_name.is_some_and(|name| name.as_str().starts_with("HV"));
     match arg.get_long().unwrap_or_default() {
-        "disk-template" | "enabled-disk-templates" => {
+        "disk-template" | "storage" | "enabled-disk-templates" => {
             complete(DiskTemplate::ALL.map(DiskTemplate::as_str).into(), "")
         }
-        "type" if verb == "reboot" => complete(RebootType::ALL.map(RebootType::as_str).into(), ""),
+        "type" if matches!(verb, "reboot" | "restart") => {
+            complete(RebootType::ALL.map(RebootType::as_str).into(), "")
+        }
         "iallocator" | "default-iallocator" => complete(vec!["hail"], ""),
         "backend-parameters" => complete(BackendOverrides::names().collect(), "="),
         "hypervisor-parameters" if prefix.is_empty() && names_hypervisor => {
@@ -40,6 +42,7 @@ pub(super) fn list_candidates(verb: &str, arg: &Arg, typed: &str) -> Vec<String>
             let words = words.iter().filter(|word| !word.is_empty());
             words.map(|word| format!("{prefix}{name}={word}")).collect()
         }
+        "disk" if verb == "create" && prefix.is_empty() => Vec::new(),
         "disk" | "net" if prefix.is_empty() => complete(vec!["0"], ":"),
         "disk" => complete(disk::keys(), "="),
         "net" => complete(nic::keys(), "="),
@@ -54,4 +57,10 @@ pub(super) fn positional_value_name(option: &str) -> Option<&'static str> {
         "--tags" | "--node-tags" | "--pri-node-tags" | "--sec-node-tags" => Some("TAG"),
         _ => None,
     }
+}
+
+/// Whether the cursor is in the value of `key`, in a list such as `0:ip=pool,network=la`.
+pub(super) fn is_at_value_of(key: &str, typed: &str) -> bool {
+    let last_pair = typed.rsplit([',', ':']).next().unwrap_or_default();
+    last_pair.split_once('=').is_some_and(|(typed_key, _)| typed_key == key)
 }

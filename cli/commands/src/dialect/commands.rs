@@ -1,0 +1,43 @@
+//! The commands that only exist in `gantry`'s dialect.
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+
+use crate::instance::gantry::{create, list, migrate, set, show, stop};
+use crate::top::status;
+
+/// Each is named by its noun and verb, and takes the place of a shared command with that name.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum GantryOnlyCommand {
+    Status(status::Args),
+    #[command(name = "instance create")]
+    Create(Box<create::Args>),
+    #[command(name = "instance list")]
+    List(list::Args),
+    #[command(name = "instance show")]
+    Show(show::Args),
+    #[command(name = "instance set")]
+    Set(Box<set::Args>),
+    #[command(name = "instance stop")]
+    Stop(stop::Args),
+    #[command(name = "instance migrate")]
+    Migrate(migrate::Args),
+}
+
+impl GantryOnlyCommand {
+    pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        match self {
+            Self::Status(args) => status::run(ctx, args).await,
+            Self::Create(args) => create::run(ctx, *args).await,
+            Self::List(args) => list::run(ctx, args).await,
+            Self::Show(args) => show::run(ctx, args).await,
+            Self::Set(args) => set::run(ctx, *args).await,
+            Self::Stop(args) => stop::run(ctx, args).await,
+            Self::Migrate(args) => migrate::run(ctx, args).await,
+        }
+    }
+
+    pub(crate) fn noun(&self) -> &'static str {
+        if matches!(self, Self::Status(_)) { "status" } else { "instance" }
+    }
+}

@@ -1,0 +1,152 @@
+//! The `gantry instance show` command.
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::vocabulary::status_word;
+use gantry_framework::output::escape::escape_controls;
+use gantry_framework::output::plain::format_size;
+use gantry_framework::output::table::{Column, format_table};
+use gantry_framework::output::time::format_time;
+use gantry_model::messages::{DiskDetails, InstanceDetails, NicDetails, os_label};
+use gantry_model::params::ParamRef;
+use gantry_model::units::MiB;
+
+use crate::instance::info;
+
+/// Show the state, the hardware and the addresses of instances
+///
+/// Example: gantry instance show web1
+///
+/// Example: gantry instance show web1 --full
+#[derive(Clone, Debug, clap::Args)]
+#[group(skip)]
+#[command(mut_arg("is_static", |arg| arg.requires("full")))]
+pub(crate) struct Args {
+    /// Show every parameter, the replicas of the disks, and the latest events
+    #[arg(long)]
+    full: bool,
+    #[command(flatten)]
+    info: info::Args,
+}
+
+/// A label and its text.
+type Fact = (String, String);
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { full, info } = args;
+    if info.names.is_empty() != info.all {
+        let error = CommandError::argument("name the instances, or give --all");
+        return Err(error.hint("`gantry status` shows the whole cluster"));
+    }
+    if full || ctx.json() {
+        return info::run(ctx, info).await;
+    }
+    info.at.apply_and_print_note(ctx).await?;
+    let client = ctx.client().await?;
+    for (index, instance) in client.get_instances(&info.names).await?.iter().enumerate() {
+        let agent = info::uuid_if_agent_enabled(instance);
+        let addresses = info::query_addresses(client.clone(), agent).await;
+        let mut facts = describe_state(ctx, instance);
+        facts.extend(describe_hardware(instance));
+        facts.extend(addresses.map(|addresses| fact("Guest reports", addresses)));
+        facts.extend(describe_care(ctx, instance));
+        if index > 0 {
+            ctx.print_line("")?;
+        }
+        let row = |(label, text): &Fact| vec![format!("{label}:"), escape_controls(text)];
+        let rows: Vec<Vec<String>> = facts.iter().map(row).collect();
+        for line in format_table(&[Column::left(""), Column::left("")], &rows, false, None) {
+            ctx.print_line(&line)?;
+        }
+    }
+    Ok(())
+}
+
+fn fact(label: &str, text: impl ToString) -> Fact {
+    (label.to_owned(), text.to_string())
+}
+
+fn describe_state(ctx: &Context<'_>, instance: &InstanceDetails) -> Vec<Fact> {
+    let observed = &instance.observed;
+    let mut facts = vec![
+        fact("Name", &instance.name),
+        fact("Status", observed.status.map_or("unknown", status_word)),
+    ];
+    let problems = instance.disks.iter().filter_map(|disk| disk.problem.as_ref());
+    let problems = observed.fault.iter().chain(problems);
+    facts.extend(problems.map(|problem| fact("Problem", ctx.dialect.reword(problem))));
+    if !observed.pending_changes.is_empty() {
+        let names: Vec<&str> =
+            observed.pending_changes.iter().map(|change| change.name.as_str()).collect();
+        facts.push(fact("Needs a restart", ctx.dialect.reword_parameters(&names.join(", "))));
+    }
+    facts.push(fact("Node", &instance.primary.name));
+    facts.extend(instance.secondary.iter().map(|node| fact("Secondary node", &node.name)));
+    facts.extend(os_label(&instance.os, &instance.osparams).map(|os| fact("OS", os)));
+    facts
+}
+
+fn describe_hardware(instance: &InstanceDetails) -> Vec<Fact> {
+    let mut facts = vec![
+        fact("Hypervisor", instance.hypervisor.as_str()),
+        fact("CPUs", instance.beparams.vcpus),
+        fact("Memory", format_size(MiB(instance.beparams.maxmem.into()))),
+    ];
+    for (name, value) in instance.hvparams.iter() {
+        let label = match name {
+            "firmware" => "Firmware",
+            "cpu_type" => "CPU model",
+            "boot_order" => "Boot order",
+            "cdrom_image_path" => "CD drive",
+            _ => continue,
+        };
+        if let ParamRef::Text(text) = value
+            && !text.is_empty()
+        {
+            facts.push(fact(label, text));
+        }
+    }
+    for (index, disk) in instance.disks.iter().enumerate() {
+        facts.push((format!("Disk {index}"), describe_disk(instance, disk)));
+    }
+    for (index, nic) in instance.nics.iter().enumerate() {
+        facts.push((format!("Interface {index}"), describe_nic(nic)));
+    }
+    facts
+}
+
+fn describe_disk(instance: &InstanceDetails, disk: &DiskDetails) -> String {
+    let name = disk.request.name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+    format!("{} on {}{name}", format_size(disk.request.size), instance.disk_template)
+}
+
+fn describe_nic(nic: &NicDetails) -> String {
+    let addresses = nic.config.ip.iter().chain(&nic.config.ip6);
+    let mut parts: Vec<String> = addresses.map(ToString::to_string).collect();
+    parts.push(match &nic.network {
+        Some(network) => format!("network {network}"),
+        None => format!("{} {}", nic.params.mode.as_str(), nic.params.link).trim_end().to_owned(),
+    });
+    parts.push(format!("MAC {}", nic.config.mac));
+    parts.join(", ")
+}
+
+/// What the operators have done for the instance, and have written about it.
+fn describe_care(ctx: &Context<'_>, instance: &InstanceDetails) -> Vec<Fact> {
+    let zone = (ctx.io.time_zone)();
+    let settings = &instance.settings;
+    let snapshots: Vec<&str> =
+        instance.snapshots.iter().map(|snapshot| snapshot.name.as_str()).collect();
+    let last_backup = instance.observed.last_backup.map(|at| format_time(at, &zone));
+    let mut facts = vec![
+        fact("Snapshots", snapshots.join(", ")),
+        fact("Last backup", last_backup.as_deref().unwrap_or("never")),
+        fact("Project", settings.project.as_ref().map_or("", |project| project.as_str())),
+        fact("Tags", instance.tags.join(", ")),
+        fact("Protected", if settings.protected { "yes" } else { "" }),
+        fact("Notes", &settings.notes),
+        fact("Created", format_time(instance.ctime, &zone)),
+    ];
+    facts.retain(|(_, text)| !text.is_empty());
+    facts
+}
