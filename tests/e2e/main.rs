@@ -17,6 +17,7 @@ mod cross_cluster;
 mod daily;
 mod defaults;
 mod demo;
+mod dialect;
 mod disk_content;
 mod disk_full;
 mod drills;

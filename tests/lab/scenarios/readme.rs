@@ -17,6 +17,11 @@ fn read_code_blocks<const N: usize>(page: &str, heading: &str) -> [String; N] {
     blocks.try_into().expect("this scenario knows every block of the section")
 }
 
+/// Undoes the lab's choice of Ganeti's dialect, for commands that a reader of the manual types.
+fn as_typed(commands: &str) -> String {
+    format!("unset GANTRY_DIALECT; {commands}")
+}
+
 /// The lab has no internet, so its router serves an image of our own under the name of Debian's
 /// site. Returns the directory with the site's `certificate`.
 fn serve_cloud_image(network: &Network) -> TempDir {
@@ -68,7 +73,7 @@ impl FirstGuest {
         let [build, install, guest, teardown] = read_code_blocks("README.md", "Your first guest");
         assert_eq!(build, "cargo build --release");
         let (launch, log_in) = guest.split_once('\n').expect("two commands");
-        Self { install, launch: launch.to_owned(), log_in: log_in.to_owned(), teardown }
+        Self { install, launch: as_typed(launch), log_in: log_in.to_owned(), teardown }
     }
 
     /// Boots a server and installs Gantry. The program is built and the packages are installed
@@ -162,7 +167,7 @@ fn a_launched_cluster_grows_and_a_guest_moves_with_its_connections() {
     let site = serve_cloud_image(&network);
     let [node1, node2] = [1, 2].map(|number| readme.set_up(&network, &site, number));
     node1.run(&readme.launch);
-    let added = node1.run(&add_node);
+    let added = node1.run(&as_typed(&add_node));
     node2.run(&join.replace("TOKEN", added.join_token()));
     node1.run(launch_second);
 
@@ -182,7 +187,7 @@ fn a_launched_cluster_grows_and_a_guest_moves_with_its_connections() {
     };
     assert_both_grow();
 
-    node1.run(move_first);
+    node1.run(&as_typed(move_first));
     node1.run("gantry instance list --no-headers -o pnode web1").assert_is("node2.example");
     assert_both_grow();
     node1.run("gantry ssh web1 touch stop");
@@ -221,10 +226,10 @@ fn the_cluster_on_a_lan_ends_in_an_ssh_login() {
     });
 
     let start_hint = "Start its daemon with: systemctl enable --now gantry";
-    node1.run(&init).assert_matches(start_hint);
-    let added = node1.run(&add_node);
+    node1.run(&as_typed(&init)).assert_matches(start_hint);
+    let added = node1.run(&as_typed(&add_node));
     node2.run(&join.replace("TOKEN", added.join_token())).assert_matches(start_hint);
-    node1.run(&add_guest).assert_matches("^web1.example .* running +1.0G");
+    node1.run(&as_typed(&add_guest)).assert_matches("^web1.example +running .* 1 GiB");
 
     node1.wait_for(&format!("{log_in} hostname"), "^web1");
     let in_guest = |command: &str| node1.run(&format!("{log_in} '{command}'"));

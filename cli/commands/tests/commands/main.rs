@@ -5,6 +5,7 @@
 mod actors;
 mod cluster;
 mod console;
+mod dialect;
 mod docs;
 mod error_format;
 mod error_messages;

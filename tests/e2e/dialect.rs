@@ -1,0 +1,153 @@
+//! Everyday tasks in `gantry`'s own dialect, against real daemons.
+
+use std::ffi::OsString;
+
+use crate::fixture::{Cluster, GANTRY, Output, Program, eventually, path_str};
+
+fn try_run(cluster: &Cluster, line: &str) -> Output {
+    let argv: Vec<OsString> = [GANTRY].into_iter().chain(line.split(' ')).map(Into::into).collect();
+    let env = [
+        ("GANTRY_DIALECT", "gantry".to_owned()),
+        ("GANTRY_STATE_DIR", path_str(&cluster.node(1).state_dir).to_owned()),
+    ];
+    Program::start(&cluster.dir, &argv, &env, None).wait()
+}
+
+/// Returns the output, with one space between columns.
+fn run(cluster: &Cluster, line: &str) -> String {
+    let output = try_run(cluster, line);
+    let squeeze = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    output.success().lines().map(squeeze).collect::<Vec<_>>().join("\n")
+}
+
+fn create(cluster: &Cluster, name: &str, options: &str) {
+    let usual = "-H fake --node node1 --no-nics --memory 64M --disk 4M";
+    run(cluster, &format!("instance create {name} {usual} {options}"));
+}
+
+#[test]
+fn lists_have_words_and_units_and_filters_take_the_same_words() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web", "--storage fake -o noop --cpus 2 --tags shop,eu");
+    create(&cluster, "db", "--storage fake -o noop --no-start");
+    let expected = "NAME STATUS NODE CPUS MEMORY DISK ADDRESSES OS\n\
+                    db stopped node1.t 1 64 MiB 4 MiB - noop\n\
+                    web running node1.t 2 64 MiB 4 MiB - noop";
+    assert_eq!(run(&cluster, "vm ls"), expected);
+    let names = |selection| run(&cluster, &format!("list --no-headers -o name {selection}"));
+    assert_eq!(names("--status stopped"), "db");
+    assert_eq!(names("status==\"stopped\""), "db");
+    assert_eq!(names("--node node1 --tag eu cpus>1"), "web");
+    run(&cluster, "instance start --filter status==\"stopped\" --yes");
+    assert_eq!(names("--status running"), "db\nweb");
+}
+
+#[test]
+fn no_list_and_no_details_look_like_python() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web", "--storage fake -o noop --no-start");
+    for line in ["project create shop", "user create ann --no-password", "network add lan"] {
+        run(&cluster, line);
+    }
+    let lists = "instance node group network job storage project user image repository";
+    let lists = lists.split(' ').map(|noun| format!("{noun} list -o all"));
+    let details = "cluster show,node show,group show,network show,instance show web --full,\
+                   project show shop,user show ann,job show 1";
+    for line in lists.chain(details.split(',').map(str::to_owned)) {
+        let output = run(&cluster, &line);
+        for word in ["None", "True", "False", "['", "{'", "ADMIN_"] {
+            assert!(!output.contains(word), "{line} prints {word}:\n{output}");
+        }
+    }
+}
+
+#[test]
+fn migrate_moves_an_instance_whatever_its_state_and_its_disks() {
+    let cluster = Cluster::with_nodes(2).share_fake_backends();
+    create(&cluster, "local", "--storage fake -o noop");
+    create(&cluster, "local-off", "--storage fake -o noop --no-start");
+    create(&cluster, "shared", "--storage sharedfile --no-install");
+    create(&cluster, "shared-off", "--storage sharedfile --no-install --no-start");
+    run(&cluster, "start shared");
+    let refused = try_run(&cluster, "migrate local");
+    assert!(refused.failure(1).contains("`gantry instance migrate local NODE`"), "{refused}");
+    for line in ["local node2", "local-off --target node2", "shared", "shared-off node2"] {
+        run(&cluster, &format!("instance migrate {line}"));
+    }
+    let places = run(&cluster, "instance list --no-headers -o node,status");
+    assert_eq!(places, "node2.t running\nnode2.t stopped\nnode2.t running\nnode2.t stopped");
+}
+
+#[test]
+fn an_interface_gets_an_address_of_its_network() {
+    let cluster = Cluster::with_nodes(1);
+    for (name, subnet) in [("lan", "192.0.2.0/24"), ("dmz", "198.51.100.0/24")] {
+        run(&cluster, &format!("network add {name} --network {subnet}"));
+        run(&cluster, &format!("network connect {name} -N mode=routed,link=main"));
+    }
+    let create = "instance create web -H fake --storage diskless -o noop --no-install --network";
+    let refused = try_run(&cluster, &format!("{create} lam"));
+    assert!(refused.failure(1).contains("hint: did you mean 'lan'?"), "{refused}");
+    run(&cluster, &format!("{create} lan"));
+    run(&cluster, "instance set web --add-network dmz,ip=198.51.100.7");
+    let details = run(&cluster, "instance show web");
+    assert!(details.contains("Interface 0: 192.0.2.1, network lan"), "{details}");
+    assert!(details.contains("Interface 1: 198.51.100.7, network dmz"), "{details}");
+}
+
+#[test]
+fn status_counts_everything_and_names_the_fix_in_its_own_dialect() {
+    let cluster = Cluster::with_nodes(2);
+    create(&cluster, "web", "--storage fake -o noop");
+    create(&cluster, "db", "--storage fake -o noop --no-start");
+    run(&cluster, "cluster watcher pause 1h");
+    run(&cluster, "instance stop web --no-remember");
+    run(&cluster, "debug delay --submit 600");
+    let status = eventually("the problem is reported", || {
+        Some(run(&cluster, "status")).filter(|status| status.contains("error: web"))
+    });
+    for part in [
+        "Nodes 2 in service",
+        "Instances 1 failed, 1 stopped",
+        "Backups none; `gantry repository create`",
+        ": TEST_DELAY",
+        "`gantry instance start web`",
+    ] {
+        assert!(status.contains(part), "{part} is not in:\n{status}");
+    }
+}
+
+#[test]
+fn a_selection_that_looks_like_another_one_is_refused() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web", "--storage fake -o noop --tags prod");
+    create(&cluster, "db", "--storage fake -o noop");
+    for (line, error) in [
+        ("set db --tags prod --cpus 3 --yes", "db is an instance, but --tags selects"),
+        ("stop db --tags prod --yes", "db is an instance, but --tags selects"),
+        ("stop --filter status!=\"runing\" --yes", "there is no status \"runing\""),
+        ("stop --filter status!*\"stop*\" --yes", "a pattern does not work for status"),
+    ] {
+        let refused = try_run(&cluster, line);
+        assert!(refused.failure(1).contains(error), "{refused}");
+    }
+    assert_eq!(run(&cluster, "list --no-headers -o status,cpus"), "running 1\nrunning 1");
+}
+
+#[test]
+fn showing_an_unknown_job_fails() {
+    try_run(&Cluster::with_nodes(1), "job show 9999").failure(1);
+}
+
+#[test]
+fn migrate_never_stops_a_guest() {
+    let cluster = Cluster::with_nodes(2);
+    create(&cluster, "local", "--storage fake -o noop --no-start");
+    create(&cluster, "shared", "--storage sharedfile --no-install --no-start");
+    for name in ["local", "shared"] {
+        run(&cluster, &format!("start {name} --no-remember"));
+        try_run(&cluster, &format!("migrate {name} node2")).failure(1);
+    }
+    let places = run(&cluster, "list --no-headers -o node,status");
+    assert_eq!(places, ["node1.t unexpectedly running"; 2].join("\n"));
+}
