@@ -1,5 +1,7 @@
 //! Queries for monitoring programs: change detection and resource usage.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::errors::Fault;
@@ -111,10 +113,33 @@ pub enum Period {
     Hour,
     /// A point every ten minutes.
     Day,
+    /// A point every four hours, for 31 days.
+    Month,
 }
 
-/// Asks a node what it has measured since its daemon started, oldest first. It also remembers
-/// guests that have left it.
+impl Period {
+    /// How far back it goes.
+    #[must_use]
+    pub const fn length(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Hour => 3_600,
+            Self::Day => 86_400,
+            Self::Month => 31 * 86_400,
+        })
+    }
+
+    /// The usual time between two points.
+    #[must_use]
+    pub const fn interval(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Hour => 30,
+            Self::Day => 600,
+            Self::Month => 4 * 3_600,
+        })
+    }
+}
+
+/// Asks a node what it has measured, oldest first. It also remembers guests that have left it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryUsageHistory {

@@ -1,4 +1,4 @@
-//! The resource usage of the machine and its guests over the last day, kept only in memory.
+//! The resource usage of the machine and its guests over the last hour, day and month.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,27 +7,38 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{NodeUsage, Period, QueryUsageHistory, Usage, UsagePoint};
 use gantry_model::names::InstanceName;
 use gantry_model::units::Timestamp;
+use serde::{Deserialize, Serialize};
 
 const SECOND_US: u64 = 1_000_000;
-const HOUR_US: u64 = 3_600 * SECOND_US;
-const DAY_US: u64 = 24 * HOUR_US;
 
-/// The interval between the points of the one-day history, and the window of the average load. The
-/// history takes 8 KiB per guest, and a shorter interval would take more.
-const COARSE_INTERVAL_US: u64 = 600 * SECOND_US;
+/// The window of the average load.
+const AVERAGE_WINDOW_US: u64 = 600 * SECOND_US;
+
+const PERIODS: [Period; 3] = [Period::Hour, Period::Day, Period::Month];
 
 /// The maximum number of guests that are tracked. Beyond that, guests that have left are forgotten
 /// early.
 const GUESTS_MAX: usize = 2_000;
 
+/// The maximum number of points of one period. Each restart of a guest adds a point to the 186 of
+/// a month, so one that crashes all the time loses its oldest ones. A guest takes at most 24 KiB.
+const POINTS_MAX: usize = 256;
+
+/// The points of one period.
+#[derive(Debug, Default)]
+struct History {
+    /// The measurement at which the next point starts.
+    start: Option<(Timestamp, Counters)>,
+    points: VecDeque<UsagePoint>,
+}
+
 /// The measurements of the machine or of one guest.
 #[derive(Debug, Default)]
 struct Series {
     last: Option<(Timestamp, Counters)>,
-    /// The measurement at which the next point of the one-day history starts.
-    coarse_start: Option<(Timestamp, Counters)>,
-    hour: VecDeque<UsagePoint>,
-    day: VecDeque<UsagePoint>,
+    hour: History,
+    day: History,
+    month: History,
 }
 
 /// The averages between two measurements; `None` after a restart, or if the clock was set back.
@@ -53,41 +64,83 @@ fn average_between(start: (Timestamp, Counters), end: (Timestamp, Counters)) -> 
 impl Series {
     fn add(&mut self, at: Timestamp, counters: Option<Counters>) {
         let now = counters.map(|counters| (at, counters));
-        let point = self.last.zip(now).and_then(|(last, now)| average_between(last, now));
-        self.hour.extend(point);
-        let is_due = self
-            .coarse_start
-            .is_some_and(|(then, _)| at.0.saturating_sub(then.0) >= COARSE_INTERVAL_US);
-        if point.is_none() || is_due {
-            let end = if point.is_some() { now } else { self.last };
-            self.day.extend(
-                self.coarse_start.zip(end).and_then(|(begin, end)| average_between(begin, end)),
-            );
-            self.coarse_start = now;
+        let is_continuous = self.last.zip(now).and_then(|(a, b)| average_between(a, b)).is_some();
+        let end = if is_continuous { now } else { self.last };
+        for (period, history) in PERIODS.into_iter().zip(self.histories_mut()) {
+            // Every measurement is a point of the hour, also the faster ones after a start.
+            let interval_s = if period == Period::Hour { 0 } else { period.interval().as_secs() };
+            let is_due =
+                |(then, _): (Timestamp, _)| at.0.saturating_sub(then.0) >= interval_s * SECOND_US;
+            if !is_continuous || history.start.is_some_and(is_due) {
+                history
+                    .points
+                    .extend(history.start.zip(end).and_then(|(a, b)| average_between(a, b)));
+                history.start = now;
+            }
+            let age_max = period.length().as_secs() * SECOND_US;
+            // A point from the future stays. The clock may be wrong only until it is synchronized.
+            history.points.retain(|point| at.0.saturating_sub(point.at.0) < age_max);
+            history.points.drain(..history.points.len().saturating_sub(POINTS_MAX));
         }
         self.last = now;
-        for (points, age_max) in [(&mut self.hour, HOUR_US), (&mut self.day, DAY_US)] {
-            points.retain(|point| at.0.checked_sub(point.at.0).is_some_and(|age| age < age_max));
-        }
+    }
+
+    fn histories_mut(&mut self) -> [&mut History; 3] {
+        [&mut self.hour, &mut self.day, &mut self.month]
     }
 
     fn usage(&self) -> Option<Usage> {
         let (at, Counters { cpu_us, memory_bytes, disk_bytes, network_bytes }) = self.last?;
-        let cpus = self.hour.back().filter(|point| point.at == at).map(|point| point.cpus);
-        let recent = || self.hour.iter().filter(|point| point.at.0 + COARSE_INTERVAL_US > at.0);
+        let hour = &self.hour.points;
+        let cpus = hour.back().filter(|point| point.at == at).map(|point| point.cpus);
+        let recent = || hour.iter().filter(|point| point.at.0.abs_diff(at.0) < AVERAGE_WINDOW_US);
         let cpus_average =
             cpus.map(|_| recent().map(|point| point.cpus).sum::<f32>() / recent().count() as f32);
         Some(Usage { cpu_us, memory_bytes, disk_bytes, network_bytes, cpus, cpus_average })
     }
 
+    /// Includes the interval that has not ended yet.
     fn points(&self, period: Period) -> Vec<UsagePoint> {
-        let partial =
-            self.coarse_start.zip(self.last).and_then(|(begin, end)| average_between(begin, end));
-        match period {
-            Period::Hour => self.hour.iter().copied().collect(),
-            Period::Day => self.day.iter().copied().chain(partial).collect(),
-        }
+        let history = match period {
+            Period::Hour => &self.hour,
+            Period::Day => &self.day,
+            Period::Month => &self.month,
+        };
+        let partial = history.start.zip(self.last).and_then(|(a, b)| average_between(a, b));
+        history.points.iter().copied().chain(partial).collect()
     }
+
+    fn to_saved(&self) -> SavedSeries {
+        let to_tuple = |UsagePoint { at, cpus, memory_bytes, disk, network }| {
+            (at, cpus, memory_bytes, disk, network)
+        };
+        PERIODS.map(|period| self.points(period).into_iter().map(to_tuple).collect())
+    }
+
+    fn from_saved(saved: SavedSeries) -> Self {
+        let to_point = |(at, cpus, memory_bytes, disk, network)| UsagePoint {
+            at,
+            cpus,
+            memory_bytes,
+            disk,
+            network,
+        };
+        let [hour, day, month] = saved.map(|points| History {
+            start: None,
+            points: points.into_iter().map(to_point).collect(),
+        });
+        Self { last: None, hour, day, month }
+    }
+}
+
+/// The points of each period, without the names of their fields, which would double the file.
+type SavedSeries = [Vec<(Timestamp, f32, f32, [f32; 2], [f32; 2])>; 3];
+
+/// What survives a restart of the daemon. A daemon that cannot read it begins without a history.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedUsage {
+    machine: SavedSeries,
+    guests: Vec<(InstanceUuid, InstanceName, SavedSeries)>,
 }
 
 /// All measurements of a node.
@@ -113,8 +166,20 @@ impl UsageRecorder {
         let is_full = self.guests.len() > GUESTS_MAX;
         self.guests.retain(|instance, (_, series)| {
             series.add(at, guests.remove(instance).map(|(_, counters)| counters));
-            series.last.is_some() || !(is_full || series.day.is_empty())
+            series.last.is_some() || !(is_full || series.month.points.is_empty())
         });
+    }
+
+    pub(crate) fn to_saved(&self) -> SavedUsage {
+        let guests = self.guests.iter();
+        let guests = guests.map(|(id, (name, series))| (*id, name.clone(), series.to_saved()));
+        SavedUsage { machine: self.machine.to_saved(), guests: guests.collect() }
+    }
+
+    pub(crate) fn from_saved(saved: SavedUsage) -> Self {
+        let guests = saved.guests.into_iter();
+        let guests = guests.map(|(id, name, series)| (id, (name, Series::from_saved(series))));
+        Self { machine: Series::from_saved(saved.machine), guests: guests.collect() }
     }
 
     pub(crate) fn latest(&self) -> NodeUsage {
@@ -152,13 +217,51 @@ mod tests {
     }
 
     #[test]
-    fn two_days_of_measurements_leave_one_hour_and_one_day() {
+    fn older_measurements_leave_each_period() {
         let mut recorder = UsageRecorder::default();
-        for now in (0..=2 * 86_400).step_by(30) {
+        for now in (0..=32 * 86_400).step_by(30) {
             measure(&mut recorder, now, Some(now));
         }
         assert_eq!(cpus(&recorder, Period::Hour), [1.0; 120]);
         assert_eq!(cpus(&recorder, Period::Day), [1.0; 144]);
+        assert_eq!(cpus(&recorder, Period::Month), [1.0; 186]);
+    }
+
+    #[test]
+    fn a_guest_that_restarts_all_the_time_has_a_bounded_history() {
+        let mut recorder = UsageRecorder::default();
+        for now in (0..86_400).step_by(30) {
+            measure(&mut recorder, now, Some(now % 60));
+        }
+        assert!(cpus(&recorder, Period::Month).len() <= POINTS_MAX + 1);
+    }
+
+    #[test]
+    fn a_saved_point_from_the_far_future_does_not_count_as_load() {
+        let mut recorder = UsageRecorder::default();
+        measure(&mut recorder, 0, Some(0));
+        let mut saved = recorder.to_saved();
+        let (_, _, [hour, ..]) = &mut saved.guests[0];
+        hour.push((Timestamp(u64::MAX), 99.0, 0.0, [0.0; 2], [0.0; 2]));
+        let mut recorder = UsageRecorder::from_saved(saved);
+        for now in [0, 30] {
+            measure(&mut recorder, now, Some(now));
+        }
+        let (_, series) = &recorder.guests[&WEB1];
+        assert_eq!(series.usage().and_then(|usage| usage.cpus_average), Some(1.0));
+    }
+
+    #[test]
+    fn a_saved_history_continues_with_its_unfinished_intervals() {
+        let mut recorder = UsageRecorder::default();
+        for now in [0, 30, 60] {
+            measure(&mut recorder, now, Some(now));
+        }
+        let mut recorder = UsageRecorder::from_saved(recorder.to_saved());
+        for now in [300, 330] {
+            measure(&mut recorder, now, Some(now));
+        }
+        assert_eq!(PERIODS.map(|period| cpus(&recorder, period).len()), [3, 2, 2]);
     }
 
     #[test]
@@ -172,13 +275,15 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_that_has_left_is_remembered_for_a_day() {
+    fn a_guest_that_has_left_is_remembered_for_a_month() {
         let mut recorder = UsageRecorder::default();
         for (now, age) in [(0, Some(0)), (30, Some(30)), (60, None)] {
             measure(&mut recorder, now, age);
         }
         assert_eq!((recorder.latest().guests.len(), cpus(&recorder, Period::Day).len()), (0, 1));
-        measure(&mut recorder, 90_000, None);
+        measure(&mut recorder, 30 * 86_400, None);
+        assert_eq!(cpus(&recorder, Period::Month), [1.0]);
+        measure(&mut recorder, 32 * 86_400, None);
         assert!(recorder.guests.is_empty());
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod reports;
 pub(crate) mod run_once;
 pub(crate) mod self_fence;
 pub(crate) mod shell;
+mod usage_file;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -145,7 +146,7 @@ impl NodeActor {
         if is_info_incomplete {
             self.measure(ctx);
         }
-        self.schedule_usage_sample(monitoring::SAMPLE_INTERVAL_FIRST, ctx);
+        self.begin_measuring_usage(ctx);
         self.report_local_later(ctx);
         self.readiness.send_replace(Readiness::Ready);
     }

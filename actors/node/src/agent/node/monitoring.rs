@@ -9,35 +9,66 @@ use gantry_model::config::DiskTemplate;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
-    NodeUsage, QueryThisNode, QueryUsage, QueryUsageHistory, QueryVolumeDetails, UsagePoint,
+    NodeUsage, Period, QueryThisNode, QueryUsage, QueryUsageHistory, QueryVolumeDetails, UsagePoint,
 };
 use gantry_model::names::NodeName;
 use gantry_model::storage_units::VolumeDetails;
 use gantry_runtime::{Context, Handler, Reply};
 
-use super::NodeActor;
+use super::{NodeActor, usage_file};
 use crate::agent::local::LocalActor;
 use crate::faults::disk_fault;
 use crate::hypervisor::ANSWER_TIMEOUT;
 
 /// The sampling interval. Each sample reads about 50 files per guest; a longer interval would blur
 /// the graphs.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
+const SAMPLE_INTERVAL: Duration = Period::Hour.interval();
 
 /// The initial interval, which doubles up to the regular one. It is short because a rate needs two
 /// samples.
-pub(crate) const SAMPLE_INTERVAL_FIRST: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL_FIRST: Duration = Duration::from_secs(1);
+
+/// How often the history is saved, and thus how much of it a restart can lose. The file has up to
+/// 27 KB for each guest, so a shorter interval would wear the disk.
+const SAVE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The initial interval, which doubles up to the regular one. A daemon that keeps restarting still
+/// saves something.
+const SAVE_INTERVAL_FIRST: Duration = Duration::from_secs(15);
 
 const VOLUME_FIELDS: &str = "lv_uuid,lv_name,lv_attr,lv_major,lv_minor,lv_kernel_major,\
     lv_kernel_minor,lv_size,seg_count,lv_tags,lv_modules,vg_uuid,vg_name,segtype,seg_start,\
     seg_start_pe,seg_size,seg_tags,seg_pe_ranges,devices";
 
 impl NodeActor {
-    /// Takes a sample after `delay`, and then periodically for as long as this actor lives.
-    pub(crate) fn schedule_usage_sample(&self, delay: Duration, ctx: &mut Context<Self>) {
+    /// Continues the saved history, for as long as this actor lives.
+    pub(crate) fn begin_measuring_usage(&self, ctx: &mut Context<Self>) {
         if !self.env.machine.has_usage_counters() {
             return;
         }
+        let env = Arc::clone(&self.env);
+        ctx.spawn_then(async move { usage_file::load(&env).await }, |actor, usage, ctx| {
+            actor.usage = usage;
+            Self::schedule_usage_sample(SAMPLE_INTERVAL_FIRST, ctx);
+            Self::schedule_usage_save(SAVE_INTERVAL_FIRST, ctx);
+        });
+    }
+
+    fn schedule_usage_save(delay: Duration, ctx: &mut Context<Self>) {
+        ctx.after(delay, move |actor, ctx| {
+            let env = Arc::clone(&actor.env);
+            let usage = actor.usage.to_saved();
+            ctx.spawn_then(
+                async move { usage_file::save(&env, usage).await },
+                move |_, (), ctx| {
+                    Self::schedule_usage_save((delay * 2).min(SAVE_INTERVAL), ctx);
+                },
+            );
+        })
+        .detach();
+    }
+
+    fn schedule_usage_sample(delay: Duration, ctx: &mut Context<Self>) {
         ctx.after(delay, move |actor, ctx| {
             let env = Arc::clone(&actor.env);
             let guests = actor.guests();
@@ -68,7 +99,7 @@ impl NodeActor {
                 if let Ok((machine, guests)) = measured {
                     actor.usage.add(actor.env.now(), machine, guests);
                 }
-                actor.schedule_usage_sample((delay * 2).min(SAMPLE_INTERVAL), ctx);
+                Self::schedule_usage_sample((delay * 2).min(SAMPLE_INTERVAL), ctx);
             });
         })
         .detach();
