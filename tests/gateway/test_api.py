@@ -132,6 +132,16 @@ class Api(ClusterTestCase):
             self.assertEqual(answer.text, json.dumps(answer.json) + "\n")
         self.assertEqual(list(answer.json), ["code", "message", "explain"])
 
+    def test_graphs_survive_a_restart_of_all_daemons(self):
+        wait_until("each node has saved", lambda: len(list(self.nodes.glob("node*/usage"))) == 3)
+        first = self.api.get("/3/nodes/node2.demo/usage")["points"][0]
+        run(self.nodes / "stop-all")
+        run(self.nodes / "start-all")
+        wait_until("the outage is over", lambda: self.api.call("GET /3/nodes").status == 200)
+        self.await_nodes()
+        wait_until("the history is back", lambda: first in self.api.get("/3/nodes/node2.demo/usage")["points"])
+        self.assertTrue(self.api.get("/3/nodes/node2.demo/usage?period=month")["points"])
+
     def test_the_gateway_outlives_all_daemons(self):
         run(self.nodes / "stop-all")
         try:

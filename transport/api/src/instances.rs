@@ -111,6 +111,10 @@ pub struct Parameter {
     pub value: String,
     /// Whether the value is inherited.
     pub is_default: bool,
+    /// What the parameter does. Names and values are in backticks.
+    pub description: String,
+    /// The values that it can have; empty if they cannot be listed.
+    pub choices: Vec<String>,
 }
 
 /// A change that takes effect when the guest restarts.

@@ -121,4 +121,6 @@ pub struct LogLine {
     /// Ganeti's type of the entry, such as `message`.
     pub kind: String,
     pub text: String,
+    /// How far the copy or migration has got that the line reports on, from 0 to 1.
+    pub share_done: Option<f64>,
 }

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
-/// The history of a node or a guest.
+/// The history of the cluster, a node or a guest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Usage {
-    /// Oldest first. A restart of a daemon or a node that is down leaves a gap.
+    /// Oldest first. A node that is down leaves a gap.
     pub points: Vec<UsagePoint>,
 }
 
@@ -25,10 +25,11 @@ pub struct UsagePoint {
     pub sent_bytes_per_s: u64,
 }
 
-/// How far back a history goes: with a point every 30 seconds, or every ten minutes.
+/// How far back a history goes: with a point every 30 seconds, ten minutes or four hours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Period {
     Hour,
     Day,
+    Month,
 }

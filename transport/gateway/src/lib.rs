@@ -132,6 +132,7 @@ pub async fn run(
     if let Some(address) = options.listen {
         services.spawn(server::start(&gateway, address).await?);
         services.spawn(outage::watch(Arc::clone(&gateway)));
+        services.spawn(preload_instances(Arc::clone(&gateway)));
     }
     if let Some(address) = options.mond {
         services.spawn(compat::mond::start(&gateway, address).await?);
@@ -150,6 +151,13 @@ pub async fn run(
         () = stop => Ok(()),
         _ = services.join_next() => Err(GatewayError::ServiceEnded),
     }
+}
+
+/// Reads the table of instances before the first visitor needs it, which takes half a second for
+/// 20,000 of them. If that fails, the first request reads it. A service must not end.
+async fn preload_instances(gateway: Arc<Gateway>) {
+    let _cached = gateway.caches.v3_instances.rows(&gateway.client).await;
+    std::future::pending::<()>().await;
 }
 
 /// The current wall-clock time.

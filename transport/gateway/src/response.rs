@@ -7,6 +7,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use gantry_client::ClientError;
+use gantry_client::command_names::with_gantry_names;
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_wire::ErrorChain;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -201,7 +202,7 @@ impl ApiError {
             status: self.status.as_u16(),
             title: self.title().to_owned(),
             code: self.code.to_owned(),
-            detail: self.text.clone(),
+            detail: with_gantry_names(&self.text),
             pointer: self.pointer.clone(),
         };
         bytes("application/problem+json", to_json_line(&problem)).with_status(self.status)

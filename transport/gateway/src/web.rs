@@ -21,8 +21,8 @@ const HOME: &str = "/ui/";
 /// The Content Security Policy. Nothing is loaded from other origins, and no other site may frame
 /// the page. The terminal needs inline styles, and the VNC viewer draws images from data URLs.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
-    img-src 'self' data:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
-    frame-ancestors 'none'";
+    img-src 'self' data:; font-src 'self'; connect-src 'self'; form-action 'self'; \
+    base-uri 'none'; frame-ancestors 'none'";
 
 #[derive(rust_embed::Embed)]
 #[folder = "../../cli/web/dist"]

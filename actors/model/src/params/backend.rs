@@ -10,11 +10,14 @@ use super::set::{ParamSpec, ParameterSet};
 use super::value::{ANY_NUMBER, ParamError, ParamKind, ParamRef, ParamType};
 
 macro_rules! backend_parameters {
-    ($($(#[$doc:meta])* $field:ident: $ty:ty = $variant:ident($default:expr), $kind:expr;)*) => {
+    ($(
+        $(#[doc = $doc:literal])*
+        $field:ident: $ty:ty = $variant:ident($default:expr), $kind:expr;
+    )*) => {
         /// The settings of a guest that do not depend on the hypervisor.
         #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-        pub struct BackendParams { $($(#[$doc])* pub $field: $ty,)* }
+        pub struct BackendParams { $($(#[doc = $doc])* pub $field: $ty,)* }
 
         impl Default for BackendParams {
             fn default() -> Self { Self { $($field: $default,)* } }
@@ -25,7 +28,7 @@ macro_rules! backend_parameters {
                 name: stringify!($field),
                 default: ParamRef::$variant($default),
                 kind: $kind,
-
+                description: concat!($($doc),*),
             },)*];
 
             fn values(&self) -> Vec<ParamRef<'_>> { vec![$(self.$field.as_param(),)*] }
@@ -45,7 +48,7 @@ macro_rules! backend_parameters {
         #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         pub struct BackendOverrides { $(
-            $(#[$doc])*
+            $(#[doc = $doc])*
             #[serde(skip_serializing_if = "Option::is_none")]
             pub $field: Option<$ty>,
         )* }

@@ -23,6 +23,8 @@ pub struct ParamSpec {
     pub default: ParamRef<'static>,
     /// The values that the parameter accepts.
     pub kind: ParamKind,
+    /// What it does: the comment of its declaration, with a space before each line.
+    pub description: &'static str,
 }
 
 /// A parameter set in which every parameter has a value.
@@ -290,11 +292,14 @@ impl<'de, P: ParameterSet, F: FnMut(u8, ParamValue)> Visitor<'de> for ParamsVisi
 /// `parameter_set! { /// doc struct { /// doc name: type = Type(default), kind; … } }`.
 macro_rules! parameter_set {
     ($(#[$doc:meta])* $set:ident {
-        $($(#[$fdoc:meta])* $field:ident: $ty:ty = $variant:ident($default:expr), $kind:expr;)*
+        $(
+            $(#[doc = $fdoc:literal])*
+            $field:ident: $ty:ty = $variant:ident($default:expr), $kind:expr;
+        )*
     }) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-        pub struct $set { $($(#[$fdoc])* pub $field: $ty,)* }
+        pub struct $set { $($(#[doc = $fdoc])* pub $field: $ty,)* }
 
         impl Default for $set {
             fn default() -> Self {
@@ -311,7 +316,7 @@ macro_rules! parameter_set {
                 name: stringify!($field),
                 default: ParamRef::$variant($default),
                 kind: $kind,
-
+                description: concat!($($fdoc),*),
             },)*];
 
             fn values(&self) -> Vec<ParamRef<'_>> { vec![$(self.$field.as_param(),)*] }

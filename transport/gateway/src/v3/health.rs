@@ -1,6 +1,7 @@
-//! Shows the findings of `gnt-cluster verify`, with the requests that fix them.
+//! Shows the findings of `gantry cluster verify`, with the requests that fix them.
 
 use gantry_api as api;
+use gantry_client::command_names::with_gantry_names;
 use gantry_model::verify::{Code, Finding, ObjectType, Problem, Remedy};
 
 use crate::call::Call;
@@ -32,8 +33,8 @@ fn to_finding(Finding { object, problem, since, cause }: Finding) -> api::Findin
             ObjectType::Repository => api::ObjectType::Repository,
         },
         object,
-        text: problem.text,
-        fix: problem.fix,
+        text: with_gantry_names(&problem.text),
+        fix: with_gantry_names(&problem.fix),
         since: since.map(views::time),
         cause,
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_client::View;
+use gantry_client::command_names::with_gantry_names;
 use gantry_client::views::NodeView;
 use gantry_model::opcodes::{
     EvacuationMode, NodeEvacuate, NodeQueryStorage, NodeRemove, NodeSetParams,
@@ -176,7 +177,7 @@ pub(crate) async fn forecast(call: Call) -> ApiResult<Json<api::Forecast>> {
             new_node: instance.new_node.map(String::from),
             after_ms: instance.after.map(|time| time.0),
             obstacle,
-            advice,
+            advice: advice.as_deref().map(with_gantry_names),
         }
     });
     let forecast = api::Forecast {

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use gantry_api as api;
 use gantry_model::messages::{NodeUsage, Period, QueryUsageHistory, Usage, UsagePoint};
 use gantry_model::query::Resource;
+use gantry_model::units::Timestamp;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
@@ -117,6 +118,7 @@ fn parse_period(call: &Call) -> ApiResult<Period> {
     Ok(match call.choice("period")? {
         None | Some(api::Period::Hour) => Period::Hour,
         Some(api::Period::Day) => Period::Day,
+        Some(api::Period::Month) => Period::Month,
     })
 }
 
@@ -140,6 +142,52 @@ pub(crate) async fn show_node_history(call: Call) -> ApiResult<Json<api::Usage>>
     history_response(&call, call.client.query_usage_history(node, &query).await?)
 }
 
+/// Adds up the histories of the nodes that answer.
+pub(crate) async fn show_cluster_history(call: Call) -> ApiResult<Json<api::Usage>> {
+    let period = parse_period(&call)?;
+    let nodes = fetch_node_usage(&call.gateway).await?;
+    let answering = nodes.iter().filter(|(_, usage)| usage.is_some());
+    let fetch = |node| {
+        let client = call.client.clone();
+        let query = QueryUsageHistory { instance: None, period };
+        async move { client.query_usage_history(node, &query).await.unwrap_or_default() }
+    };
+    let uuids = answering.filter_map(|(node, _)| text(&node["uuid"]).parse().ok());
+    let requests = futures_util::stream::iter(Vec::from_iter(uuids.map(fetch)));
+    let histories: Vec<_> = requests.buffered(CONCURRENT_NODES_MAX).collect().await;
+    history_response(&call, add_up(&histories, period, crate::now()))
+}
+
+/// Each node measures at times of its own. So this goes back from the newest point in regular
+/// steps, and takes the nearest point of each node.
+fn add_up(histories: &[Vec<UsagePoint>], period: Period, now: Timestamp) -> Vec<UsagePoint> {
+    let interval_us = period.interval().as_secs() * 1_000_000;
+    // A clock that was wrong leaves points in the future.
+    let times = histories.iter().flatten().map(|point| point.at);
+    let Some(newest) = times.filter(|at| at.0 <= now.0 + interval_us).max() else {
+        return Vec::new();
+    };
+    let n_points = period.length().as_secs() / period.interval().as_secs();
+    let sum_at = |step: u64| {
+        let at = Timestamp(newest.0.checked_sub(step * interval_us)?);
+        let distance = |point: &&UsagePoint| point.at.0.abs_diff(at.0);
+        let nearest = histories.iter().filter_map(|points| points.iter().min_by_key(distance));
+        let measured = nearest.filter(|point| distance(point) < interval_us + interval_us / 10);
+        Some(UsagePoint { at, ..measured.copied().reduce(add_points)? })
+    };
+    (0..n_points).filter_map(sum_at).collect()
+}
+
+fn add_points(a: UsagePoint, b: UsagePoint) -> UsagePoint {
+    UsagePoint {
+        at: a.at,
+        cpus: a.cpus + b.cpus,
+        memory_bytes: a.memory_bytes + b.memory_bytes,
+        disk: [a.disk[0] + b.disk[0], a.disk[1] + b.disk[1]],
+        network: [a.network[0] + b.network[0], a.network[1] + b.network[1]],
+    }
+}
+
 /// Queries the nodes on which the instance has run recently. A node that is down leaves a gap.
 pub(crate) async fn show_instance_history(call: Call) -> ApiResult<Json<api::Usage>> {
     let instance = call.query_object(Resource::Instance, &["uuid", "pnode", "events"]).await?;
@@ -153,4 +201,21 @@ pub(crate) async fn show_instance_history(call: Call) -> ApiResult<Json<api::Usa
     };
     let histories = join_all(nodes.into_iter().map(fetch)).await;
     history_response(&call, histories.into_iter().flatten().flatten().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_measure_at_different_times_are_each_counted_once() {
+        let history = |first_s: u64, cpus| {
+            let point = |s| UsagePoint { at: Timestamp(s * 1_000_000), cpus, ..Default::default() };
+            (first_s..10_000).step_by(31).map(point).collect()
+        };
+        let wrong_clock = vec![UsagePoint { at: Timestamp(u64::MAX), ..Default::default() }];
+        let histories = [history(0, 1.0), history(17, 2.0), wrong_clock];
+        let sums = add_up(&histories, Period::Hour, Timestamp(10_000_000_000));
+        assert_eq!(Vec::from_iter(sums.iter().map(|point| point.cpus)), [3.0; 120]);
+    }
 }

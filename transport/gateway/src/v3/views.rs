@@ -1,12 +1,14 @@
 //! Converts the cluster's types to those of the API.
 
 use gantry_api as api;
+use gantry_client::command_names::with_gantry_names;
 use gantry_model::config::CaptureMode;
 use gantry_model::jobs::locks::LockMode;
 use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
 use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::opcodes::{JobStatus, SubmittedJobs};
+use gantry_model::rpc::progress::Progress;
 use gantry_model::units::Timestamp;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -89,12 +91,13 @@ fn op(record: &OpRecord) -> api::Op {
         serial: line.serial,
         time: time(line.at),
         kind: line.kind.as_str().to_owned(),
-        text: line.text.clone(),
+        text: with_gantry_names(&line.text),
+        share_done: line.progress.as_deref().and_then(share_done),
     });
-    let error = record
-        .fault
-        .as_ref()
-        .map(|fault| api::Failure { code: error_code(fault).to_owned(), detail: fault.one_line() });
+    let error = record.fault.as_ref().map(|fault| api::Failure {
+        code: error_code(fault).to_owned(),
+        detail: with_gantry_names(&fault.one_line()),
+    });
     api::Op {
         title: titles::of_opcode(&record.input.op.summary()),
         summary: record.input.op.summary(),
@@ -152,4 +155,9 @@ fn planned_step(step: PlannedStep) -> api::PlannedStep {
 pub(super) fn change(planned: PlannedChange) -> api::Change {
     let PlannedChange { object, field, before, after } = planned;
     api::Change { object: object.to_string(), field, before, after }
+}
+
+fn share_done(progress: &Progress) -> Option<f64> {
+    let total = progress.total.filter(|total| *total > 0)?;
+    Some(progress.done.min(total) as f64 / total as f64)
 }

@@ -1,9 +1,9 @@
 //! The routes for the cluster, its jobs and its workflows.
 
-use super::{AFTER, LIMIT, LOGIN, PLAN, READ, READ_SOME, WRITE, choice, operation};
+use super::{AFTER, LIMIT, LOGIN, PERIOD, PLAN, READ, READ_SOME, WRITE, choice, operation};
 use crate::routes::{Argument, ArgumentKind, REASON, Route, argument};
 use crate::v3::content::Content;
-use crate::v3::{cluster, events, health, history, jobs, notifications, openapi, workflows};
+use crate::v3::{cluster, events, health, history, jobs, notifications, openapi, usage, workflows};
 
 const EVENTS: &[Argument] = &[
     argument("after", ArgumentKind::Text, "An id to resume after, as in `Last-Event-ID`."),
@@ -27,6 +27,10 @@ pub(super) fn cluster_routes() -> Vec<Route> {
         operation("update_cluster", "PATCH /3/cluster", WRITE)
             .summary("Change the cluster")
             .submits(cluster::update),
+        operation("get_cluster_usage", "GET /3/cluster/usage", READ)
+            .summary("Show what all nodes have used")
+            .answers(usage::show_cluster_history)
+            .with_arguments(&[PERIOD]),
         operation("get_health", "GET /3/health", READ)
             .summary("List problems, with their remedies")
             .answers(health::show),

@@ -1,9 +1,11 @@
 //! Shows one instance.
 
 use gantry_api as api;
+use gantry_client::command_names::with_gantry_names;
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::running::PendingChange;
 use gantry_model::ids::InstanceUuid;
+use gantry_model::params::{BackendParams, ParamKind, ParamSpec, ParameterSet as _};
 use gantry_model::params::{CDROM_PARAMS, CdMedium, ParamRef};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -51,8 +53,16 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Instance>> {
         notes: details.settings.notes,
         protected: details.settings.protected,
         settings: settings.into_iter().map(|(name, text)| (name.to_owned(), text)).collect(),
-        hypervisor_parameters: parameters(&details.hvparams, &details.own_hvparams),
-        backend_parameters: parameters(&details.beparams, &details.own_beparams),
+        hypervisor_parameters: parameters(
+            details.hypervisor.specs(),
+            &details.hvparams,
+            &details.own_hvparams,
+        ),
+        backend_parameters: parameters(
+            BackendParams::SPECS,
+            &details.beparams,
+            &details.own_beparams,
+        ),
         os_parameters: details.osparams,
         last_backup: details.observed.last_backup.map(views::time),
         last_drill: details.observed.last_drill.map(views::time),
@@ -73,11 +83,31 @@ pub(super) fn is_local(template: DiskTemplate) -> bool {
     !template.is_mirrored() && !template.is_reachable_everywhere()
 }
 
-fn parameters(effective: &impl Serialize, own: &impl Serialize) -> Vec<api::Parameter> {
+fn parameters(
+    specs: &[ParamSpec],
+    effective: &impl Serialize,
+    own: &impl Serialize,
+) -> Vec<api::Parameter> {
     let own = json!(own);
     let Value::Object(effective) = json!(effective) else { return Vec::new() };
     let parameters = views::parameters(effective.into_iter().collect()).into_iter();
-    parameters
-        .map(|(name, value)| api::Parameter { is_default: own[&name].is_null(), name, value })
-        .collect()
+    let describe = |(name, value): (String, String)| {
+        let spec = specs.iter().find(|spec| spec.name == name);
+        api::Parameter {
+            is_default: own[&name].is_null(),
+            description: with_gantry_names(spec.map_or("", |spec| spec.description.trim())),
+            choices: views::texts(spec.map_or(&[][..], list_choices)),
+            name,
+            value,
+        }
+    };
+    parameters.map(describe).collect()
+}
+
+fn list_choices(spec: &ParamSpec) -> &'static [&'static str] {
+    match spec.kind {
+        ParamKind::Flag => &["true", "false"],
+        ParamKind::Word(words) => words,
+        _ => &[],
+    }
 }
