@@ -18,6 +18,7 @@ const { metafile } = await build({
   ],
   outdir: "dist",
   bundle: true,
+  loader: { ".woff2": "file" },
   splitting: true,
   minify: true,
   format: "esm",

@@ -5,7 +5,7 @@ import { SESSION_CHANGED, call, messageOf } from "./api/client";
 import { queryClient } from "./api/queries";
 import type { Session } from "./api/types";
 import { Problem } from "./components/loading";
-import { Frame } from "./frame";
+import { Frame } from "./frame/frame";
 import { Login } from "./pages/login";
 import { SessionContext } from "./session";
 

@@ -1,6 +1,5 @@
 import { Await, useModule } from "./components/loading";
 import { Instances } from "./pages/instances/list";
-import { Overview } from "./pages/overview";
 
 export type Route = { parts: string[]; params: URLSearchParams };
 
@@ -9,12 +8,17 @@ export function currentRoute(home: string): Route {
   return { parts: splitPath(path || home), params: new URLSearchParams(query) };
 }
 
-/** Only the pages that follow a login are part of the first download. */
+/** Only the list of instances, which every user has, is part of the first download. */
 export function Page(route: Route) {
   const [section, name] = route.parts;
-  if (section === "overview") return <Overview />;
+  if (section === "overview") return <LazyOverview />;
   if (section === "instances" && !name) return <Instances params={route.params} />;
   return <LazyPage {...route} />;
+}
+
+function LazyOverview() {
+  const page = useModule("overview", () => import("./pages/overview"));
+  return <Await loaded={page}>{({ Overview }) => <Overview />}</Await>;
 }
 
 function LazyPage(route: Route) {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create, get } from "./cluster.mjs";
 import { examine } from "./examine.mjs";
-import { change, enter, row, see } from "./user.mjs";
+import { change, click, enter, row, see } from "./user.mjs";
 
 test("a private network needs only a name, and a port is forwarded into it", async (t) => {
   const page = await enter(t, "networks");
@@ -11,6 +11,8 @@ test("a private network needs only a name, and a port is forwarded into it", asy
   await see(row(page, "lab"), "lab.internal");
   await create(t, "served", { interfaces: [{ network: "lab" }] });
 
+  await click(page, "lab", "link");
+  await see(page, "NAME.lab.internal");
   await change(page, "Forward a port", { form: { Instance: "served", "Port of the nodes": 8080 } });
   assert.equal((await get("networks/lab")).forwards[0].guest_port, 8080);
   await examine(page, "forwards");

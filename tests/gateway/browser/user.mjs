@@ -12,6 +12,8 @@ export const click = (scope, name, role = "button") =>
   scope.getByRole(role, { name, exact: true }).click();
 export const see = (scope, text, options) =>
   scope.getByText(text).filter({ visible: true }).first().waitFor(options);
+export const openSection = (page, name) =>
+  click(page.getByRole("navigation", { name: "Sections" }), name, "link");
 export const row = (page, name) => page.getByRole("row", { name });
 export const dialog = (page) => page.getByRole("dialog");
 export const visit = (page, path) => page.goto(`${url}/ui/#/${path}`);
@@ -68,6 +70,23 @@ export async function change(page, verb, { within = page, inMenu, ...input } = {
   const plan = await runJob(page, verb, input);
   await click(dialog(page), "Close");
   return plan;
+}
+
+/** Makes a change that has no plan, and waits until its toast reports the success. */
+export async function routine(page, verb, { within = page, form } = {}) {
+  await click(within, verb);
+  if (form) {
+    await fillForm(page, form);
+    await click(dialog(page), verb);
+  }
+  await awaitToast(page);
+}
+
+export async function awaitToast(page) {
+  const toast = page.getByRole("region", { name: "Your changes" }).locator("> :not([data-seen])");
+  await toast.filter({ hasText: ": done" }).or(toast.getByRole("alert")).waitFor(SLOW);
+  assert.match(await toast.innerText(), /: done$/);
+  await toast.evaluate((element) => (element.dataset.seen = ""));
 }
 
 /** Makes a change that has no plan and no job. */

@@ -1,4 +1,5 @@
 // An action describes one change. The dialog leads through its form, its plan and its job.
+import type { LucideIcon } from "lucide-react";
 import type { ComponentType, ReactNode } from "react";
 import type { DefaultValues, FieldValues, Path } from "react-hook-form";
 import type { AnswerOf, BodyOf, OperationId, PathOf } from "../api/types";
@@ -11,6 +12,7 @@ export type FormProps<Values> = { Field: Fields<Path<Values>>; values: Partial<V
 type Description<Target, Body, Answer, Values> = {
   /** The label of the buttons, such as "Stop". */
   verb: string;
+  Icon?: LucideIcon;
   title: string;
   /** A list repeats the request for each of its objects. */
   path?: Target | Target[] | ((values: NoInfer<Values>) => Target);
@@ -23,6 +25,10 @@ type Description<Target, Body, Answer, Values> = {
   onlyChanges?: boolean;
   /** Replaces the JSON request. */
   transfer?: (values: Values, transfer: Transfer) => Promise<Answer>;
+  /** Nothing is at stake, so there is no plan, and no dialog to wait in: a toast follows the job. */
+  isRoutine?: boolean;
+  /** What the plan cannot know, such as the downtime. */
+  consequence?: string;
   warning?: string;
   /** What the user must type before data is destroyed. */
   confirmation?: string;

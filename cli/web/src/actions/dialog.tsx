@@ -1,6 +1,6 @@
 import * as Dialog from "@radix-ui/react-dialog";
 import { type SyntheticEvent, useEffect, useRef, useState } from "react";
-import { FormProvider, useForm } from "react-hook-form";
+import { type FieldValues, FormProvider, useForm } from "react-hook-form";
 import { messageOf } from "../api/client";
 import { Await, Problem } from "../components/loading";
 import { Progress } from "../components/progress";
@@ -10,7 +10,7 @@ import { FIELDS } from "../forms/fields";
 import { useFlow } from "./flow";
 import type { Opened } from "./host";
 import { Plans } from "./plan";
-import { withoutNulls } from "./requests";
+import { submitRoutine, withoutNulls } from "./requests";
 
 export function ActionDialog({ action, opener, onClose }: Opened & { onClose: () => void }) {
   const flow = useFlow(action);
@@ -41,7 +41,9 @@ export function ActionDialog({ action, opener, onClose }: Opened & { onClose: ()
     if (isBlocked) return;
     setProblem(undefined);
     form.clearErrors();
-    void form.handleSubmit((values) => flow.advance(withoutNulls(values)).catch(showError))();
+    const advance = (values: FieldValues) =>
+      action.isRoutine ? submitRoutine(action, values).then(onClose) : flow.advance(values);
+    void form.handleSubmit((values) => advance(withoutNulls(values)).catch(showError))();
   }
 
   function close() {
@@ -93,7 +95,10 @@ export function ActionDialog({ action, opener, onClose }: Opened & { onClose: ()
 
               {isPlanningUnasked && <p className="quiet">Making the plan…</p>}
               {stage.name === "plan" && (
-                <Plans plans={stage.accepted.map(({ answer }) => answer)} />
+                <Plans
+                  plans={stage.accepted.map(({ answer }) => answer)}
+                  consequence={action.consequence}
+                />
               )}
               {stage.name !== "form" && stage.refusals.length > 0 && (
                 <Problem text={["These are left out:", ...stage.refusals].join("\n")} />

@@ -20,7 +20,8 @@ export function useFlow(action: Action) {
   const [closing] = useState(() => new AbortController());
   useEffect(() => () => closing.abort(), [closing]);
 
-  const needsPlan = stage.name === "form" && hasPlan(action.id) && !action.transfer;
+  const needsPlan =
+    stage.name === "form" && hasPlan(action.id) && !action.transfer && !action.isRoutine;
 
   async function nextStage(values: FieldValues): Promise<Stage> {
     if (needsPlan) return { name: "plan", ...(await planAll(action, requestsOf(action, values))) };

@@ -1,7 +1,10 @@
 import { type ReactNode, createContext, useContext, useState } from "react";
+import { messageOf } from "../api/client";
 import { Problem, useModule } from "../components/loading";
 import { useClusterRight } from "../session";
 import type { Action } from "./action";
+import { submitRoutine } from "./requests";
+import { showToast } from "./toasts";
 
 export type Opened = { action: Action; opener: HTMLElement | null };
 
@@ -11,8 +14,16 @@ export const useOpenAction = () => useContext(OpenContext);
 /** The dialog stays open when its button disappears, as "Start" does once the instance runs. */
 export function ActionHost({ children }: { children: ReactNode }) {
   const [opened, setOpened] = useState<Opened>();
+
+  function open({ action, opener }: Opened) {
+    if (!action.isRoutine || action.Form) return setOpened({ action, opener });
+    submitRoutine(action, {}).catch((error) =>
+      showToast({ title: action.title, jobIds: [], refusals: [messageOf(error)] }),
+    );
+  }
+
   return (
-    <OpenContext value={setOpened}>
+    <OpenContext value={open}>
       {opened && <LazyDialog {...opened} onClose={() => setOpened(undefined)} />}
       {children}
     </OpenContext>
@@ -31,9 +42,25 @@ export function ActionButton({ action, isMain }: ButtonProps) {
   return (
     <button
       className={isMain ? "main" : undefined}
-      onClick={(event) => open({ action, opener: event.currentTarget })}
+      onClick={(event) => event.detail < 2 && open({ action, opener: event.currentTarget })}
     >
+      {action.Icon && <action.Icon />}
       {action.verb}
+    </button>
+  );
+}
+
+/** A button without a text, for the rows of a list. */
+export function IconButton({ action }: { action: Action }) {
+  const open = useOpenAction();
+  return (
+    <button
+      className="icon"
+      aria-label={action.title}
+      title={action.verb}
+      onClick={(event) => event.detail < 2 && open({ action, opener: event.currentTarget })}
+    >
+      {action.Icon && <action.Icon />}
     </button>
   );
 }

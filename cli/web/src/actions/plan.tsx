@@ -1,8 +1,8 @@
 import type { Plan, PlannedOp } from "../api/types";
 import { Changes } from "../components/changes";
-import { capitalize } from "../format";
+import { capitalize, count } from "../format";
 
-export const Plans = ({ plans }: { plans: Plan[] }) => (
+export const Plans = ({ plans, consequence }: { plans: Plan[]; consequence?: string }) => (
   <>
     <p role="status">This is the plan. Nothing has been changed yet.</p>
     {plans
@@ -11,48 +11,63 @@ export const Plans = ({ plans }: { plans: Plan[] }) => (
         plans.length > 1 ? (
           <details key={index}>
             <summary>{op.title}</summary>
-            <Steps op={op} />
+            <Outline op={op} />
           </details>
         ) : (
           <section key={index}>
-            <h3>{op.title}</h3>
-            <Steps op={op} />
+            <h3 className="unseen">{op.title}</h3>
+            <Outline op={op} />
           </section>
         ),
       )}
+    {consequence && <p className="hint">{consequence}</p>}
   </>
 );
 
-const Steps = ({ op }: { op: PlannedOp }) => (
-  <>
-    <ol className="steps">
-      {mergeParts(op.steps).map(({ name, node }, index) => (
-        <li key={index}>
-          {capitalize(name)}{" "}
-          {node && !name.includes(node) && <span className="quiet">on {node}</span>}
-        </li>
-      ))}
-      {op.submits.map((title, index) => (
-        <li key={index}>
-          {title} <span className="quiet">in a further job</span>
-        </li>
-      ))}
-    </ol>
-    {op.notes.length > 0 && (
-      <ul aria-label="Notes">
-        {op.notes.map((note, index) => (
-          <li key={index}>{note.replace(/^INFO: /, "").replace(/^WARNING: /, "Warning: ")}</li>
-        ))}
-      </ul>
-    )}
-    <div className="effects">
-      <Changes changes={op.changes} />
-    </div>
-  </>
-);
+/** The effects come first. The steps matter to few, unless they are all that there is to say. */
+function Outline({ op }: { op: PlannedOp }) {
+  const steps = mergeParts(op.steps);
+  return (
+    <>
+      <div className="effects">
+        <Changes changes={op.changes} />
+      </div>
+      {op.submits.length > 0 && (
+        <ol className="steps">
+          {op.submits.map((title, index) => (
+            <li key={index}>
+              {title} <span className="quiet">in a further job</span>
+            </li>
+          ))}
+        </ol>
+      )}
+      {op.notes.length > 0 && (
+        <ul className="steps" aria-label="Notes">
+          {op.notes.map((note, index) => (
+            <li key={index}>{note.replace(/^INFO: /, "").replace(/^WARNING: /, "Warning: ")}</li>
+          ))}
+        </ul>
+      )}
+      {steps.length > 0 && (
+        <details open={!op.changes.length}>
+          <summary>{count(steps.length, "step")}</summary>
+          <ol className="steps">
+            {steps.map(({ name, node }, index) => (
+              <li key={index}>
+                {capitalize(name)}{" "}
+                {node && !name.includes(node) && <span className="quiet">on {node}</span>}
+              </li>
+            ))}
+          </ol>
+        </details>
+      )}
+    </>
+  );
+}
 
 /** Wiping a disk takes up to hundreds of steps, of which the first says enough. */
 function mergeParts(steps: PlannedOp["steps"]) {
-  const keys = steps.map(({ name, node }) => `${node} ${name.replace(/ from offset .*/, "")}`);
-  return steps.filter((_, index) => keys[index] !== keys[index - 1]);
+  const whole = steps.map((step) => ({ ...step, name: step.name.replace(/ from offset .*/, "") }));
+  const keys = whole.map(({ name, node }) => `${node} ${name}`);
+  return whole.filter((_, index) => keys[index] !== keys[index - 1]);
 }

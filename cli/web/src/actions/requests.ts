@@ -3,6 +3,7 @@ import { messageOf, send } from "../api/client";
 import type { Plan, Submitted } from "../api/types";
 import { randomHex } from "../random";
 import type { Action } from "./action";
+import { showToast } from "./toasts";
 
 /** Requests with the same `key` create only one job, so it is safe to retry them. */
 export type Request = { path?: object; body: unknown; key: string };
@@ -23,6 +24,14 @@ export const submitAll = ({ id }: Action, requests: Request[]) =>
   sendAll(requests, ({ path, body, key }) =>
     send(id, { path, body }, { headers: { "Idempotency-Key": key } }),
   );
+
+/** Submits a routine action, and lets a toast follow its jobs. */
+export async function submitRoutine(action: Action, values: FieldValues) {
+  const { accepted, refusals } = await submitAll(action, requestsOf(action, values));
+  const answers = accepted.map(({ answer }) => answer);
+  const jobIds = answers.filter(isSubmitted).map(({ job }) => job);
+  showToast({ title: action.title, jobIds, refusals });
+}
 
 export const isSubmitted = (answer: unknown): answer is Submitted =>
   typeof answer === "object" && answer !== null && "job" in answer;

@@ -15,7 +15,7 @@ const EXPENSIVE: OperationId[] = [
   "plan_maintenance",
   "list_os",
 ];
-const MEASUREMENTS: OperationId[] = ["get_instance_usage", "get_node_usage"];
+const MEASUREMENTS: OperationId[] = ["get_instance_usage", "get_node_usage", "get_cluster_usage"];
 
 export const queryClient = new QueryClient({
   defaultOptions: {

@@ -1,6 +1,6 @@
 // Changes of the configuration arrive with internal field names and JSON values.
 import type { Change } from "../api/types";
-import { capitalize, commas, dateTime, duration, mib, words } from "../format";
+import { capitalize, commas, count, dateTime, duration, mib, words } from "../format";
 
 const BOOKKEEPING = new Set([
   "run_epoch",
@@ -56,7 +56,10 @@ const STATES: Record<string, string> = { up: "running", down: "stopped" };
 
 export function Changes({ changes, about }: { changes: Change[]; about?: string }) {
   const lines = changes.flatMap(({ object, field, before, after }) => {
-    if (!field) return [`${object} is ${after == null ? "removed" : "added"}`];
+    if (!field) {
+      const verb = after == null ? "removed" : "added";
+      return [`${object} is ${verb}${describeDevices(after ?? before)}`];
+    }
     const prefix = object === about ? "" : `${object}: `;
     return describe(field.split("."), before, after).map((line) => prefix + line);
   });
@@ -68,6 +71,20 @@ export function Changes({ changes, about }: { changes: Change[]; about?: string 
       ))}
     </ul>
   );
+}
+
+/** What a new instance gets, or what a removed one has had. */
+function describeDevices(object: unknown): string {
+  if (!isRecord(object) || !isRecordList(object.disks) || !isRecordList(object.nics)) return "";
+  const { vcpus, maxmem } = isRecord(object.beparams) ? object.beparams : ({} as Fields);
+  const addresses = object.nics.flatMap(({ ip, ip6 }) => [ip, ip6]).filter(Boolean);
+  const parts = commas([
+    !!vcpus && count(Number(vcpus), "CPU"),
+    !!maxmem && `${mib(Number(maxmem))} of memory`,
+    ...object.disks.map(({ size }) => `a disk of ${mib(Number(size))}`),
+    ...addresses.map((address) => `the address ${address}`),
+  ]);
+  return parts && `, with ${parts}`;
 }
 
 export const fieldName = (path: string[]) =>

@@ -1,3 +1,4 @@
+import { Check, Copy } from "lucide-react";
 import { useState } from "react";
 
 export function Copyable({ text }: { text: string }) {
@@ -7,8 +8,13 @@ export function Copyable({ text }: { text: string }) {
     <span className="copyable">
       <code>{text}</code>
       {isSecureContext && (
-        <button type="button" onClick={copy}>
-          {isCopied ? "Copied" : "Copy"}
+        <button
+          type="button"
+          className="icon"
+          aria-label={isCopied ? "Copied" : "Copy"}
+          onClick={copy}
+        >
+          {isCopied ? <Check /> : <Copy />}
         </button>
       )}
     </span>
@@ -17,7 +23,7 @@ export function Copyable({ text }: { text: string }) {
 
 /** The cluster's advice is a command, or a text with commands in backticks. */
 export function Advice({ text }: { text: string }) {
-  if (/^(gantry|gnt-)[^`]*$/.test(text)) return <Copyable text={text} />;
+  if (/^gantry[^`]*$/.test(text)) return <Copyable text={text} />;
   return text
     .split("`")
     .map((part, index) => (index % 2 ? <Copyable key={index} text={part} /> : part));

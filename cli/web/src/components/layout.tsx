@@ -36,8 +36,14 @@ export const Section = (props: { title: string; controls?: ReactNode; children: 
 );
 
 /** Leaves out the facts that have no value. */
-export const Facts = ({ facts }: { facts: Record<string, ReactNode> }) => (
-  <dl className="card facts">
+export const Facts = ({
+  facts,
+  asRows,
+}: {
+  facts: Record<string, ReactNode>;
+  asRows?: boolean;
+}) => (
+  <dl className={asRows ? "card facts rows" : "card facts"}>
     {Object.entries(facts)
       .filter(([, value]) => value || value === 0)
       .map(([name, value]) => (
@@ -50,5 +56,5 @@ export const Facts = ({ facts }: { facts: Record<string, ReactNode> }) => (
 );
 
 export const Empty = ({ children }: { children: ReactNode }) => (
-  <p className="card quiet">{children}</p>
+  <p className="card quiet empty">{children}</p>
 );

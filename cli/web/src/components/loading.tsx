@@ -2,12 +2,16 @@ import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import type { Loaded } from "../api/queries";
 
+/** Shows what stands in backticks as code. */
+export const WithCode = ({ text }: { text: string }) =>
+  text
+    .split(/`([^`]+)`/)
+    .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part));
+
 export const Problem = ({ text }: { text?: string | null }) =>
   text ? (
     <p className="problem" role="alert">
-      {text
-        .split(/`([^`]+)`/)
-        .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}
+      <WithCode text={text} />
     </p>
   ) : null;
 

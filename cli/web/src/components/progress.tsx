@@ -3,6 +3,7 @@ import { call, messageOf } from "../api/client";
 import type { Job, JobStatus, Op } from "../api/types";
 import { capitalize, clock, count } from "../format";
 import { useClusterRight } from "../session";
+import { JobBar } from "./job-bar";
 import { Problem } from "./loading";
 import { WorkState } from "./status";
 
@@ -34,7 +35,7 @@ export function Progress({ jobs }: { jobs: Job[] }) {
           </button>
         )}
       </div>
-      {unfinished.length > 0 && <progress aria-label="The job is in progress" />}
+      {unfinished.length > 0 && <JobBar job={jobs.length === 1 ? jobs[0] : undefined} />}
       {jobs.flatMap((job) =>
         job.ops.map((op, index) => <Operation key={`${job.id} ${index}`} op={op} />),
       )}

@@ -3,11 +3,27 @@ import type { InstanceStatus, JobStatus, StepStatus, WorkflowStatus } from "../a
 
 type Tone = "good" | "warn" | "bad" | "busy" | "plain";
 
+/** A text with its color. */
+export type State = [string, Tone];
+
+export const Dot = ({ state: [text, tone] }: { state: State }) => (
+  <span className={`dot ${tone}`} role="img" aria-label={text} title={text} />
+);
+
 export const Badge = ({ tone, children }: { tone: Tone; children: ReactNode }) => (
   <span className={`badge ${tone}`}>{children}</span>
 );
 
-export const INSTANCE_STATES: Record<InstanceStatus, [string, Tone]> = {
+export const Tags = ({ tags }: { tags: string[] }) =>
+  tags.length > 0 && (
+    <span className="tags">
+      {tags.map((tag) => (
+        <span key={tag}>{tag}</span>
+      ))}
+    </span>
+  );
+
+export const INSTANCE_STATES: Record<InstanceStatus, State> = {
   running: ["running", "good"],
   stopped: ["stopped", "plain"],
   offline: ["offline", "plain"],

@@ -9,6 +9,7 @@ import {
   tableFeatures,
   useTable,
 } from "@tanstack/react-table";
+import { ArrowDown, ArrowUp, ChevronsUpDown } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { Empty } from "./layout";
 import { PAGE_SIZE, Pager } from "./pager";
@@ -43,6 +44,7 @@ type Props<T extends RowData> = {
   options?: Partial<TableOptions<typeof features, T>>;
 };
 
+const SORT_ICONS = { asc: ArrowUp, desc: ArrowDown };
 const ARIA_SORT = { asc: "ascending", desc: "descending" } as const;
 
 export function Table<T extends RowData>({
@@ -74,6 +76,7 @@ export function Table<T extends RowData>({
   const headings = table.getAllColumns().map((column, index) => {
     const { title, phone } = columns[index];
     const direction = column.getIsSorted();
+    const SortIcon = direction ? SORT_ICONS[direction] : ChevronsUpDown;
     return (
       <th
         key={column.id}
@@ -92,6 +95,7 @@ export function Table<T extends RowData>({
         {column.getCanSort() ? (
           <button type="button" onClick={column.getToggleSortingHandler()}>
             {title}
+            <SortIcon />
           </button>
         ) : (
           title

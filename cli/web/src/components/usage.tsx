@@ -14,7 +14,7 @@ type Chart = {
 
 const rate = (value: number) => `${bytes(value)}/s`;
 const CHARTS: Chart[] = [
-  { name: "CPUs in use", lines: { CPUs: "cpus" }, text: decimal, isBinary: false },
+  { name: "CPUs in use", lines: { Busy: "cpus" }, text: decimal, isBinary: false },
   { name: "Memory", lines: { Used: "memory_bytes" }, text: bytes, isBinary: true },
   {
     name: "Disk",
@@ -29,17 +29,30 @@ const CHARTS: Chart[] = [
     isBinary: true,
   },
 ];
-const SECONDS = { hour: 3600, day: 86_400 };
+const SECONDS = { hour: 3600, day: 86_400, month: 31 * 86_400 };
 
-export function Usage({ kind, name }: { kind: "instance" | "node"; name: string }) {
+/** The graphs of the whole cluster ask every node, so they are refreshed less often. */
+const CLUSTER_REFRESH_MS = 60_000;
+
+export function Usage({ kind, name }: { kind: "instance" | "node" | "cluster"; name?: string }) {
   const [period, setPeriod] = useState<keyof typeof SECONDS>("hour");
-  const path = kind === "node" ? { node_name: name } : { instance_name: name };
-  const usage = useApi(`get_${kind}_usage`, { path, query: { period } });
-  const controls = (["hour", "day"] as const).map((choice) => (
-    <button key={choice} aria-pressed={period === choice} onClick={() => setPeriod(choice)}>
-      Last {choice}
-    </button>
-  ));
+  const path = name ? { [`${kind}_name`]: name } : undefined;
+  const usage = useApi(
+    `get_${kind}_usage`,
+    { path: path as never, query: { period } },
+    {
+      refreshMs: kind === "cluster" ? CLUSTER_REFRESH_MS : undefined,
+    },
+  );
+  const controls = (
+    <div className="segments" role="group" aria-label="Period">
+      {(["hour", "day", "month"] as const).map((choice) => (
+        <button key={choice} aria-pressed={period === choice} onClick={() => setPeriod(choice)}>
+          Last {choice}
+        </button>
+      ))}
+    </div>
+  );
   return (
     <Section title="Usage" controls={controls}>
       <Await loaded={usage}>
@@ -81,14 +94,15 @@ function Graph({
     [draw, points, seconds],
   );
 
-  const summary = lines.map(
-    ({ name, values }) =>
-      `${name}: last ${chart.text(values.at(-1)!)}, peak ${chart.text(Math.max(...values))}`,
-  );
   return (
     <figure className="card">
       <figcaption>
-        <b>{chart.name}</b> <small>{summary.join(" · ")}</small>
+        <b>{chart.name}</b>
+        {lines.map(({ name, values }, index) => (
+          <small key={name} className={`series-${index}`}>
+            {name} {chart.text(values.at(-1)!)}, peak {chart.text(Math.max(...values))}
+          </small>
+        ))}
       </figcaption>
       <div ref={container} className="graph" aria-hidden="true" />
     </figure>

@@ -1,4 +1,5 @@
 import RFB from "@novnc/novnc";
+import { openSocket } from "../api/consoles";
 import type { Attach } from "../pages/console/connection";
 
 const KEYSYMS: Record<string, number> = {
@@ -75,6 +76,39 @@ export const attach: Attach = (container, socket, { password, fail }) => {
     detach: () => viewer.disconnect(),
   };
 };
+
+const CAPTURE_TIMEOUT_MS = 15_000;
+const CAPTURE_POLL_MS = 100;
+
+/** Returns the guest's screen as a data URL. The guest gets no key and no movement of the mouse. */
+export async function capture(name: string, signal: AbortSignal): Promise<string> {
+  const container = document.createElement("div");
+  let viewer: RFB | undefined;
+  let failure: string | undefined;
+  const fail = (reason: string) => (failure ??= reason);
+  const socket = openSocket(name, "display", fail, (password) => {
+    viewer = new RFB(container, socket, { credentials: password ? { password } : {} });
+    viewer.viewOnly = true;
+    viewer.addEventListener("credentialsrequired", () => fail("Its display needs a password."));
+  });
+
+  try {
+    for (const end = Date.now() + CAPTURE_TIMEOUT_MS; Date.now() < end && !failure;) {
+      await new Promise((resolve) => setTimeout(resolve, CAPTURE_POLL_MS));
+      signal.throwIfAborted();
+      const canvas = container.querySelector("canvas");
+      // The viewer has no event for a finished frame, but its canvas is transparent until then.
+      const corner = canvas
+        ?.getContext("2d")!
+        .getImageData(canvas.width - 1, canvas.height - 1, 1, 1);
+      if (canvas && corner?.data[3]) return canvas.toDataURL();
+    }
+    throw new Error(failure ?? "Its display has sent no picture.");
+  } finally {
+    if (!failure) viewer?.disconnect();
+    socket.close();
+  }
+}
 
 function chordOf(character: string): number[] {
   const point = character.codePointAt(0)!;

@@ -1,4 +1,5 @@
 import uPlot from "uplot";
+import { dateTime } from "../format";
 
 type Graph = {
   times: number[];
@@ -9,7 +10,7 @@ type Graph = {
   isBinary: boolean;
 };
 
-/** These can be told apart on both backgrounds, and with any kind of color blindness. */
+/** These can be told apart on both backgrounds, and with color blindness. See also `.series-0`. */
 const COLORS = ["#3b82f6", "#d97706"];
 const POWERS = Array.from({ length: 50 }, (_, power) => 2 ** power);
 const AXIS = { stroke: "#7b8494", grid: { stroke: "#7b849430" }, ticks: { show: false } };
@@ -20,14 +21,15 @@ export function draw(
   { times, lines, seconds, text, isBinary }: Graph,
 ): () => void {
   const now = Math.max(Date.now() / 1000, ...times);
-  // Times without a measurement are gaps in the line. A day has a point every five minutes.
+  // Times without a measurement are gaps in the line. A month has the fewest points, 186.
   const isGap = (index: number) =>
     index > 0 && times[index] - times[index - 1] > Math.max(seconds / 100, 100);
   const spread = <T>(values: T[], gap: (index: number) => T) =>
     values.flatMap((value, index) => (isGap(index) ? [gap(index), value] : [value]));
-  const size = () => ({ width: container.clientWidth, height: 160 });
-  const clock = (time: number) =>
-    new Date(time * 1000).toLocaleTimeString(undefined, { timeStyle: "short" });
+  const size = () => ({ width: container.clientWidth, height: 130 });
+  const format: Intl.DateTimeFormatOptions =
+    seconds > 86_400 ? { month: "short", day: "numeric" } : { timeStyle: "short" };
+  const clock = (time: number) => new Date(time * 1000).toLocaleString(undefined, format);
   const options: uPlot.Options = {
     ...size(),
     cursor: { drag: { x: false }, y: false },
@@ -39,13 +41,14 @@ export function draw(
       { ...AXIS, size: 28, space: 80, values: (_, values) => values.map(clock) },
       {
         ...AXIS,
-        size: 84,
+        size: 76,
+        space: 28,
         ...(isBinary && { incrs: POWERS }),
         values: (_, values) => values.map(text),
       },
     ],
     series: [
-      { value: (_, time) => (time == null ? "–" : clock(time)) },
+      { value: (_, time) => (time == null ? "–" : dateTime(time * 1000)) },
       ...lines.map(({ name }, index): uPlot.Series => ({
         label: name,
         stroke: COLORS[index],

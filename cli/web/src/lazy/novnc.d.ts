@@ -7,6 +7,7 @@ declare module "@novnc/novnc" {
       options: { credentials: { password?: string } },
     );
     scaleViewport: boolean;
+    viewOnly: boolean;
     background: string;
     focus(): void;
     disconnect(): void;

@@ -5,11 +5,12 @@ import { Users } from "../pages/accounts/users";
 import { Repositories, RepositoryPage } from "../pages/backups/repositories";
 import { Balance } from "../pages/balance";
 import { Console } from "../pages/console/page";
+import { GroupPage, Groups } from "../pages/groups";
 import { ClusterHistory } from "../pages/history";
 import { Images } from "../pages/images";
 import { InstancePage } from "../pages/instance/page";
 import { JobPage, Jobs } from "../pages/jobs/pages";
-import { Networks } from "../pages/networks/networks";
+import { NetworkPage, Networks } from "../pages/networks/networks";
 import { NodePage, Nodes } from "../pages/nodes/pages";
 import { Notifications } from "../pages/notifications/page";
 import { Storage } from "../pages/storage";
@@ -38,7 +39,9 @@ export function OtherPage({ parts: [section, name, detail] }: Route) {
     case "images":
       return <Images />;
     case "networks":
-      return <Networks />;
+      return name ? <NetworkPage name={name} /> : <Networks />;
+    case "groups":
+      return name ? <GroupPage name={name} /> : <Groups />;
     case "history":
       return <ClusterHistory />;
     case "notifications":

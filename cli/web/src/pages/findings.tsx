@@ -66,9 +66,16 @@ function Item({ finding }: { finding: Finding }) {
           {section ? <a href={link(section, object)}>{object}</a> : <b>{object || finding.type}</b>}
           : {finding.text}
         </p>
-        <p>
-          Fix: <Advice text={finding.fix} />
-        </p>
+        {remedy && mayFix ? (
+          <details>
+            <summary>On the command line</summary>
+            <Advice text={finding.fix} />
+          </details>
+        ) : (
+          <p>
+            Fix: <Advice text={finding.fix} />
+          </p>
+        )}
         <small>
           {finding.severity} {finding.code}
           {finding.since && `, since ${dateTime(finding.since)}`}
@@ -78,7 +85,7 @@ function Item({ finding }: { finding: Finding }) {
       {remedy === "propose_balance" ? (
         <BalanceLink node={object} />
       ) : (
-        remedy && mayFix && <ActionButton action={REMEDIES[remedy](object)} />
+        remedy && mayFix && <ActionButton action={REMEDIES[remedy](object)} isMain />
       )}
     </li>
   );

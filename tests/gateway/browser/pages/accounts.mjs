@@ -3,7 +3,19 @@ import { test } from "node:test";
 import { password } from "../browser.mjs";
 import { basic, find, get, instance, removeAfter, send, statusAs } from "../cluster.mjs";
 import { examine } from "../examine.mjs";
-import { apply, change, click, dialog, enter, fill, row, runJob, see } from "../user.mjs";
+import {
+  apply,
+  change,
+  click,
+  dialog,
+  enter,
+  fill,
+  routine,
+  openSection,
+  row,
+  runJob,
+  see,
+} from "../user.mjs";
 
 async function createToken(page, within, Purpose) {
   await apply(page, "Create a token", { within, form: { Purpose }, staysOpen: true });
@@ -61,7 +73,7 @@ test("a project gets a quota and a member", async (t) => {
   assert.deepEqual([quota.instances, quota.vcpus, quota.memory_mib], [3, null, 4096]);
   await examine(page, "project");
 
-  await click(page, "Projects", "link");
+  await openSection(page, "Projects");
   await row(page, "lab").waitFor();
   await examine(page, "projects");
 });
@@ -121,8 +133,8 @@ test("a project member gets from the login to the console of a new guest", async
     "Account",
     "Instances",
   ]) {
-    await click(page, name, "link");
-    await page.locator("[aria-current=page]", { hasText: name }).waitFor();
+    await page.getByRole("link", { name, exact: true }).first().click();
+    await page.locator("a[aria-current=page]", { hasText: name }).waitFor();
     await page.getByText("Loading…").first().waitFor({ state: "detached" });
     assert.deepEqual(await page.getByRole("alert").allInnerTexts(), [], name);
   }
@@ -131,7 +143,7 @@ test("a project member gets from the login to the console of a new guest", async
   await click(page, "Hardware", "link");
   await change(page, "Resize", { form: { CPUs: 2 } });
   await click(page, "Snapshots", "link");
-  await change(page, "Take a snapshot", { form: {} });
+  await routine(page, "Take a snapshot", { form: {} });
   const { usage } = await get("projects/shop");
   assert.deepEqual([usage.vcpus, usage.snapshots], [2, 1]);
 

@@ -3,7 +3,19 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { create, diskFile, find, instance, list, removeAfter, send } from "../cluster.mjs";
 import { examine } from "../examine.mjs";
-import { SLOW, change, click, dialog, enter, fill, row, runJob, see, visit } from "../user.mjs";
+import {
+  SLOW,
+  change,
+  click,
+  dialog,
+  enter,
+  fill,
+  routine,
+  row,
+  runJob,
+  see,
+  visit,
+} from "../user.mjs";
 
 const writeDisk = (name, text) => writeFileSync(diskFile(name), text, { flag: "r+" });
 const readDisk = (name) => readFileSync(diskFile(name)).toString("latin1", 0, 3);
@@ -24,7 +36,7 @@ test("task 22: take a snapshot, revert to it and delete it", async (t) => {
   await create(t, "wiki", { start: false });
   writeDisk("wiki", "old");
   const page = await enter(t, "instances/wiki/snapshots");
-  await change(page, "Take a snapshot", { form: { Name: "before-upgrade" } });
+  await routine(page, "Take a snapshot", { form: { Name: "before-upgrade" } });
   await see(row(page, "before-upgrade"), "ready");
   await examine(page, "instance-snapshots");
 

@@ -34,6 +34,22 @@ test("task 5: use the serial console", async (t) => {
   await page.locator("a:focus", { hasText: "Back to the instance" }).waitFor();
 });
 
+test("an instance's page has a picture of its screen, and sends the guest nothing", async (t) => {
+  const page = await enter(t, "instances");
+  const keys = recordKeys(page);
+  await click(page, "guest", "link");
+  const picture = page.getByRole("img", { name: "The screen of guest" });
+  const hasText = await picture.evaluate(async (image) => {
+    await image.decode();
+    const context = new OffscreenCanvas(600, 99).getContext("2d");
+    context.drawImage(image, 0, 0);
+    return context
+      .getImageData(0, 0, 600, 99)
+      .data.some((value, index) => index % 4 === 0 && value > 99);
+  });
+  assert.deepEqual([hasText, keys], [true, []]);
+});
+
 test("task 9: use the graphical console", async (t) => {
   const page = await enter(t, "instances/guest");
   const keys = recordKeys(page);

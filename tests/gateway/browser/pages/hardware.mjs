@@ -18,6 +18,20 @@ test("task 15: change CPUs and memory", async (t) => {
   assert.deepEqual([vcpus, memory_mib, needs_restart], [2, 96, false]);
 });
 
+test("firmware and boot order are part of the hardware", async (t) => {
+  await create(t, "booted", { ...REAL_GUEST, interfaces: [{ network: "office" }], start: false });
+  const page = await enter(t, "instances/booted/hardware");
+  await change(page, "Firmware and boot", {
+    form: { "Boot order": "network", "CPU model": "qemu64" },
+  });
+  await see(page, "qemu64");
+  const own = (await instance("booted")).hypervisor_parameters.filter((one) => !one.is_default);
+  assert.deepEqual(own.map(({ name, value }) => `${name}=${value}`).sort(), [
+    "boot_order=network",
+    "cpu_type=qemu64",
+  ]);
+});
+
 test("task 16: add, grow and delete disks", async (t) => {
   await create(t, "store", { start: false });
   const sizes = async () => (await instance("store")).disks.map((disk) => disk.size_mib);

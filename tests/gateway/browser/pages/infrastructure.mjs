@@ -49,6 +49,9 @@ test("task 28: set up a network with a firewall", async (t) => {
   const { gateway, connections, rule_sets } = await get("networks/dmz");
   assert.deepEqual([gateway, connections[0].link, rule_sets], ["198.51.100.1", "br-dmz", ["web"]]);
   await examine(page, "networks");
+  await click(page, "dmz", "link");
+  await see(page, "default on br-dmz");
+  await examine(page, "network");
 });
 
 test("a receiver gets a test message, and a silence starts and ends", async (t) => {

@@ -2,7 +2,19 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { REAL_GUEST, create, gantry, get, instance, list, removeAfter, send } from "../cluster.mjs";
 import { examine } from "../examine.mjs";
-import { JARGON, change, click, dialog, enter, fill, row, see, visit } from "../user.mjs";
+import {
+  JARGON,
+  change,
+  click,
+  dialog,
+  enter,
+  fill,
+  routine,
+  row,
+  runJob,
+  see,
+  visit,
+} from "../user.mjs";
 
 test("task 2: find an instance", async (t) => {
   const page = await enter(t, "instances");
@@ -28,10 +40,10 @@ test("task 4: start, stop and reboot", async (t) => {
   const page = await enter(t, "instances/web3");
   assert.match(await change(page, "Stop"), /from running to stopped/);
   assert.equal((await instance("web3")).status, "stopped");
-  for (const verb of ["Start", "Reboot"]) {
-    await change(page, verb);
-    assert.equal((await instance("web3")).status, "running");
-  }
+  await routine(page, "Start");
+  assert.equal((await instance("web3")).status, "running");
+  await change(page, "Reboot");
+  assert.equal((await instance("web3")).status, "running");
   assert.ok((await list("jobs")).some((job) => job.summary === "INSTANCE_REBOOT(web3)"));
 });
 
@@ -74,11 +86,34 @@ test("task 13: act on many instances", async (t) => {
   assert.equal((await instance("web4")).status, "running");
 });
 
+test("a row has the actions of its instance", async (t) => {
+  await create(t, "rowed");
+  const page = await enter(t, "instances?search=rowed");
+  await click(page, "Actions for rowed");
+  await click(page, "Stop", "menuitem");
+  await runJob(page, "Stop");
+  await click(dialog(page), "Close");
+  await routine(page, "Start rowed");
+  assert.equal((await instance("rowed")).status, "running");
+});
+
+test("a routine action that fails says why until it is dismissed", async (t) => {
+  await create(t, "huge", { start: false });
+  gantry("instance modify -f --ignore-ipolicy -B memory=10T huge");
+  const page = await enter(t, "instances/huge");
+  await click(page, "Start");
+  await see(page.getByRole("alert"), /memory/);
+  await click(page, "Jobs", "link");
+  await examine(page, "toast");
+  await click(page, "Dismiss");
+  await page.getByRole("alert").waitFor({ state: "detached" });
+});
+
 test("an action on many leaves out the instances that refuse it", async (t) => {
   await create(t, "pair1");
   await create(t, "pair2");
   const page = await enter(t, "instances/pair1/settings");
-  await change(page, "Protect");
+  await routine(page, "Protect");
 
   await visit(page, "instances?search=pair");
   await fill(page, { "Select all on this page": true });
@@ -111,15 +146,8 @@ test("task 18: see all settings", async (t) => {
   const page = await enter(t, "instances/guest/settings");
   await see(page, "maxmem");
   await examine(page, "instance-settings");
-  const shown = [];
-  for (
-    const next = page.getByRole("button", { name: "Next", disabled: false });
-    ;
-    await next.click()
-  ) {
-    shown.push(...(await page.getByRole("rowheader").allInnerTexts()));
-    if (!(await next.count())) break;
-  }
+  await see(page.getByRole("table", { name: "Processors and memory" }), "Memory at start");
+  const shown = await page.getByRole("rowheader").allInnerTexts();
   const guest = await instance("guest");
   for (const { name } of [...guest.hypervisor_parameters, ...guest.backend_parameters])
     assert.ok(shown.includes(name), name);
@@ -133,8 +161,15 @@ test("task 18: see all settings", async (t) => {
 test("task 19: edit tags and notes, and find that in the history", async (t) => {
   await create(t, "billing", { tags: ["old", "kept"] });
   const page = await enter(t, "instances/billing");
-  await change(page, "Edit tags", { form: { Tags: "kept new" } });
-  await change(page, "Edit notes", { form: { Notes: "Call <b>Ana</b> first." } });
+  for (const [label, text] of Object.entries({
+    Tags: "kept new",
+    Notes: "Call <b>Ana</b> first.",
+  })) {
+    await click(page, `Edit ${label.toLowerCase()}`);
+    await fill(page, { [label]: text });
+    await examine(page, "instance-editing");
+    await routine(page, "Save");
+  }
   await see(page, "Call <b>Ana</b> first.");
   const { tags, notes } = await instance("billing");
   assert.deepEqual([tags.sort(), notes], [["kept", "new"], "Call <b>Ana</b> first."]);

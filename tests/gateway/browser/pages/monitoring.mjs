@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { REAL_GUEST, create, gantry, get, instance, pauseJobs, waitUntil } from "../cluster.mjs";
 import { examine } from "../examine.mjs";
-import { JARGON, SLOW, change, click, enter, fill, see, visit } from "../user.mjs";
+import { JARGON, SLOW, click, enter, fill, routine, see, visit } from "../user.mjs";
 
 test("task 1: see the cluster's health, and fix a finding with its button", async (t) => {
   gantry("cluster watcher pause 1h");
@@ -17,14 +17,18 @@ test("task 1: see the cluster's health, and fix a finding with its button", asyn
 
   await click(page, "Overview", "link");
   const finding = page.getByRole("listitem").filter({ hasText: "EINSTANCEDOWN" });
-  await finding.getByRole("button", { name: "Copy" }).first().click(SLOW);
+  await finding.getByText("On the command line").click(SLOW);
+  await finding.getByRole("button", { name: "Copy" }).first().click();
   assert.equal(
     await page.evaluate(() => navigator.clipboard.readText()),
     await finding.getByRole("code").first().innerText(),
   );
+  await see(finding, "gantry instance start crashed");
+  await see(page.getByRole("region", { name: "Total: Nodes" }), "3 online");
+  await page.locator("figure canvas").nth(3).waitFor(SLOW);
   await examine(page, "overview");
 
-  await change(page, "Start", { within: finding });
+  await routine(page, "Start", { within: finding });
   await finding.waitFor({ state: "detached" });
   assert.equal((await instance("crashed")).status, "running");
 });
@@ -51,8 +55,8 @@ test("task 3: see graphs, and find the busy guest", async (t) => {
     await see(page, "peak");
     await examine(page, kind);
     const [answer] = await Promise.all([
-      page.waitForResponse(/period=day/),
-      click(page, "Last day"),
+      page.waitForResponse(/period=month/),
+      click(page, "Last month"),
     ]);
     assert.ok((await answer.json()).points.length);
   }
@@ -67,7 +71,7 @@ test("task 6: follow jobs and their logs, and cancel one", async (t) => {
   await fill(page, { State: "queued" });
   const resume = pauseJobs(t);
   const [first, second] = [1, 2].map(() => gantry("debug delay --submit --print-jobid 3"));
-  const openJob = (id) => page.locator(`a[href="#/jobs/${id}"]`).click();
+  const openJob = (id) => page.locator(`main a[href="#/jobs/${id}"]`).click();
   await openJob(first);
   await click(page, "Cancel the job");
   await see(page.getByRole("status"), /^canceled$/);
@@ -85,6 +89,16 @@ test("task 6: follow jobs and their logs, and cancel one", async (t) => {
   await see(page, `Job ${migration}: success`);
   await see(page.getByRole("log"), (await get(`jobs/${migration}`)).ops[0].log[0].text);
   await examine(page, "job");
+});
+
+test("a running job is in sight on every page", async (t) => {
+  const page = await enter(t, "images");
+  const job = gantry("debug delay --submit --print-jobid 60");
+  const activity = page.getByRole("region", { name: "Toolbar" }).getByRole("progressbar");
+  await activity.waitFor();
+  await examine(page, "activity");
+  gantry(`job cancel --kill --yes-do-it ${job}`);
+  await activity.waitFor({ state: "detached" });
 });
 
 test("the cluster's history is in plain words", async (t) => {

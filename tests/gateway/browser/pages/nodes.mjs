@@ -1,8 +1,21 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { create, get, instance, list, pauseJobs, withDeadNode } from "../cluster.mjs";
+import { create, get, instance, list, pauseJobs, send, withDeadNode } from "../cluster.mjs";
 import { examine } from "../examine.mjs";
-import { SLOW, apply, change, click, dialog, enter, fill, row, see, visit } from "../user.mjs";
+import {
+  SLOW,
+  apply,
+  change,
+  click,
+  dialog,
+  enter,
+  fill,
+  routine,
+  openSection,
+  row,
+  see,
+  visit,
+} from "../user.mjs";
 
 test("a node's page says what its failure would do", async (t) => {
   const page = await enter(t, "nodes");
@@ -18,6 +31,21 @@ test("a node's page says what its failure would do", async (t) => {
   await click(page, "Simulate");
   await see(page.getByRole("table", { name: "Instances that stop" }), "guest", SLOW);
   await examine(page, "node-forecast");
+});
+
+test("a node group is created, gets a node, and is deleted", async (t) => {
+  const page = await enter(t, "groups");
+  await routine(page, "Create a group", { form: { Name: "rack2" } });
+  await examine(page, "groups");
+  await click(page, "rack2", "link");
+  await change(page, "Add nodes", { form: { "node3.demo": true } });
+  assert.deepEqual((await get("groups/rack2")).nodes, ["node3.demo"]);
+  await examine(page, "group");
+
+  await send("PATCH", "groups/default", { add_nodes: ["node3.demo"] });
+  await change(page, "Delete");
+  await page.waitForURL(/groups$/);
+  assert.equal((await list("groups")).length, 1);
 });
 
 test("task 29: take a node out of service", async (t) => {
@@ -58,7 +86,7 @@ test("task 7: rebalance, in a workflow", async (t) => {
   assert.ok((await score()) < before);
   await examine(page, "workflow");
 
-  await click(page, "Workflows", "link");
+  await openSection(page, "Workflows");
   await row(page, `Balance ${(await list("workflows"))[0].id}`).waitFor();
   await examine(page, "workflows");
 });
@@ -70,7 +98,7 @@ test("task 11: recover from a dead node", async (t) => {
 
   await withDeadNode(async () => {
     await row(page, /node3.*does not answer/).waitFor(SLOW);
-    await see(page, "node is down");
+    await see(page, "on a node that is down");
     await page
       .locator(".findings > li:first-child")
       .filter({ hasText: "ENODERPC" })

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { open } from "../browser.mjs";
 import { instance } from "../cluster.mjs";
 import { examine } from "../examine.mjs";
-import { change, click, enter, fill, see, visit } from "../user.mjs";
+import { change, click, dialog, enter, fill, see, visit } from "../user.mjs";
 
 test("a wrong password is explained", async (t) => {
   const page = await open(t);
@@ -36,6 +36,33 @@ test("the keyboard reaches an action, and Escape cancels it", async (t) => {
   await page.keyboard.press("Escape");
   await page.locator("button:focus", { hasText: "Stop" }).waitFor();
   assert.equal((await instance("web2")).status, "running");
+});
+
+test("the keyboard finds an instance, a node and a page", async (t) => {
+  const page = await enter(t, "jobs");
+  for (const [text, heading] of [
+    ["owner:ann", "web7"],
+    ["node3", "node3.demo"],
+    ["notif", "Notifications"],
+  ]) {
+    await page.keyboard.press("Control+k");
+    await dialog(page).getByRole("combobox").fill(text);
+    await page.locator("[aria-busy=false] [aria-selected=true]", { hasText: heading }).waitFor();
+    await examine(page, "search");
+    await page.keyboard.press("Enter");
+    await page.getByRole("heading", { name: heading, level: 1 }).waitFor();
+  }
+});
+
+test("the tree leads to a guest, and the breadcrumbs lead back", async (t) => {
+  const page = await enter(t, "jobs");
+  await click(page, "Tree");
+  await click(page, "Contents of node2.demo");
+  await click(page, "guest running", "link");
+  await click(page, "Hardware", "link");
+  await examine(page, "tree");
+  await click(page.getByRole("navigation", { name: "Breadcrumbs" }), "Instances", "link");
+  await page.waitForURL(/instances$/);
 });
 
 test("a tenant sees its own instance, and only what it may do", async (t) => {

@@ -1,5 +1,6 @@
 import { type RefObject, useEffect, useState } from "react";
 import { NO_ANSWER } from "../../api/client";
+import { openSocket } from "../../api/consoles";
 
 export type Attached = {
   /** By their labels. */
@@ -42,17 +43,7 @@ export function useConsole(
 
     function connect({ attach }: { attach: Attach }) {
       if (isClosed) return;
-      socket = new WebSocket(
-        `${location.origin.replace("http", "ws")}/3/instances/${encodeURIComponent(name)}/${kind}`,
-      );
-      socket.binaryType = "arraybuffer";
-      socket.addEventListener("close", () => fail("The console is not connected."));
-      socket.addEventListener("message", (event) => {
-        // Text frames come from the gateway. The viewers only get the guest's binary frames.
-        if (typeof event.data !== "string") return;
-        event.stopImmediatePropagation();
-        const { error, password }: { error?: string; password?: string } = JSON.parse(event.data);
-        if (error) return fail(error);
+      socket = openSocket(name, kind, fail, (password) => {
         viewer = attach(container.current!, socket!, { password, fail });
         setAttached(viewer);
       });

@@ -1,6 +1,6 @@
 import { action } from "../../actions/action";
 import { ActionButton } from "../../actions/host";
-import type { Instance } from "../../api/types";
+import type { Instance, Parameter } from "../../api/types";
 import { Facts, Section } from "../../components/layout";
 import { mib } from "../../format";
 import { useIsos } from "../../forms/options";
@@ -8,12 +8,22 @@ import { allows } from "../../session";
 import { applyTo } from "../instances/targets";
 import { Disks } from "./disks";
 import { Interfaces } from "./interfaces";
+import { ParameterField, mayChange } from "./parameters";
+
+/** The parameters that belong to the hardware, with their labels and what an empty value means. */
+const MACHINE: Record<string, [string, string]> = {
+  firmware: ["Firmware", ""],
+  boot_order: ["Boot order", ""],
+  cpu_type: ["CPU model", "the default"],
+};
 
 export function Hardware({ instance }: { instance: Instance }) {
+  const machine = instance.hypervisor_parameters.filter(({ name }) => name in MACHINE);
   const controls = allows(instance.right, "manage") && (
     <>
       <ActionButton action={resize(instance)} />
       {instance.hypervisor === "kvm" && <ActionButton action={changeCd(instance)} />}
+      {machine.length > 0 && <ActionButton action={changeMachine(instance, machine)} />}
     </>
   );
   return (
@@ -23,6 +33,9 @@ export function Hardware({ instance }: { instance: Instance }) {
           facts={{
             CPUs: instance.vcpus,
             Memory: mib(instance.memory_mib),
+            ...Object.fromEntries(
+              machine.map(({ name, value }) => [MACHINE[name][0], value || MACHINE[name][1]]),
+            ),
             CD: instance.cdrom ?? "none",
             Hypervisor: instance.hypervisor,
           }}
@@ -46,6 +59,29 @@ const resize = ({ name, vcpus, memory_mib }: Instance) =>
       </>
     ),
   });
+
+function changeMachine(instance: Instance, parameters: Parameter[]) {
+  const editable = parameters.filter((parameter) => mayChange(instance, parameter));
+  const current = Object.fromEntries(editable.map(({ name, value }) => [name, value]));
+  return action("update_instance", {
+    ...applyTo(instance.name, "Firmware and boot", "Change how to boot"),
+    values: current,
+    Form: ({ Field }) =>
+      editable.map((parameter) => (
+        <ParameterField
+          key={parameter.name}
+          Field={Field}
+          parameter={parameter}
+          label={MACHINE[parameter.name][0]}
+        />
+      )),
+    body: (values: Record<string, string>) => ({
+      hypervisor_parameters: Object.fromEntries(
+        Object.entries(values).filter(([name, value]) => value !== current[name]),
+      ),
+    }),
+  });
+}
 
 const changeCd = ({ name, cdrom, project }: Instance) =>
   action("update_instance", {

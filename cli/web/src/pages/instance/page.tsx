@@ -1,3 +1,4 @@
+import { Monitor, SquareTerminal } from "lucide-react";
 import { ActionButton } from "../../actions/host";
 import { ActionMenu } from "../../actions/menu";
 import { useApi } from "../../api/queries";
@@ -10,7 +11,17 @@ import { allows } from "../../session";
 import { InstanceHistory } from "../history";
 import { clone, makeTemplate, reinstall, remove, rename } from "../instances/lifecycle";
 import { activateDisks, failOver, migrate, replaceDisks } from "../instances/placement";
-import { forceOff, isRunning, reboot, start, startFromCd, stop } from "../instances/power";
+import {
+  canStart,
+  canStop,
+  forceOff,
+  hasNode,
+  isRunning,
+  reboot,
+  start,
+  startFromCd,
+  stop,
+} from "../instances/power";
 import { recover } from "../nodes/actions";
 import { Backups } from "./backups";
 import { Hardware } from "./hardware";
@@ -62,9 +73,6 @@ function Controls({ instance }: { instance: Instance }) {
   const { name, status } = instance;
   const mayManage = allows(instance.right, "manage");
   const mayWrite = allows(instance.right, "write");
-  const hasNode = status !== "node_down" && status !== "node_offline";
-  const canStart = hasNode && !isRunning(instance) && status !== "offline";
-  const canStop = hasNode && status !== "stopped" && status !== "offline";
   const isMirrored = !!instance.secondary_node;
 
   return (
@@ -73,24 +81,24 @@ function Controls({ instance }: { instance: Instance }) {
         <ActionButton action={recover(instance.node)} isMain />
       )}
       {mayWrite && status === "node_offline" && <ActionButton action={failOver(name)} isMain />}
-      {canStart && <ActionButton action={start(name)} isMain />}
-      {canStop && <ActionButton action={stop(name)} />}
+      {canStart(instance) && <ActionButton action={start(name)} isMain />}
+      {canStop(instance) && <ActionButton action={stop(name)} />}
       {isRunning(instance) && (
         <>
           <ActionButton action={reboot(name)} />
           <a className="button" href={link("instances", name, "serial")}>
-            Console
+            <SquareTerminal /> Console
           </a>
           <a className="button" href={link("instances", name, "display")}>
-            Display
+            <Monitor /> Display
           </a>
         </>
       )}
       <ActionMenu
         actions={[
-          canStop && forceOff(name),
-          mayManage && canStart && !!instance.cdrom && startFromCd(name),
-          mayWrite && hasNode && migrate(name, instance),
+          canStop(instance) && forceOff(name),
+          mayManage && canStart(instance) && !!instance.cdrom && startFromCd(name),
+          mayWrite && hasNode(instance) && migrate(name, instance),
           mayWrite && !instance.has_local_disks && failOver(name),
           mayWrite && isMirrored && activateDisks(name),
           mayWrite && isMirrored && replaceDisks(name),

@@ -2,13 +2,16 @@ import { useState } from "react";
 import { action } from "../../actions/action";
 import { ActionButton, AdminButton } from "../../actions/host";
 import type { Instance, Parameter } from "../../api/types";
-import { Facts, Section } from "../../components/layout";
+import { Empty, Facts, Section } from "../../components/layout";
+import { WithCode } from "../../components/loading";
 import { Badge } from "../../components/status";
 import { type Column, Table } from "../../components/table";
 import { dateTime } from "../../format";
+import type { Fields } from "../../forms/fields";
 import { useNames } from "../../forms/options";
 import { allows } from "../../session";
 import { applyTo } from "../instances/targets";
+import { ParameterField, SUBJECT_ORDER, mayChange, subjectOf } from "./parameters";
 
 const KINDS = {
   settings: "Instance",
@@ -21,25 +24,39 @@ type Kind = keyof typeof KINDS;
 type Setting = Parameter & { kind: Kind };
 
 const COLUMNS: Column<Setting>[] = [
-  { title: "Parameter", value: (row) => row.name },
-  { title: "Value", phone: "untitled", cell: (row) => <code className="notes">{row.value}</code> },
-  { title: "Kind", phone: "hidden", value: (row) => KINDS[row.kind] },
+  { title: "Parameter", cell: (row) => row.name },
   {
-    title: "Source",
+    title: "Value",
     phone: "beside-name",
-    cell: (row) =>
-      row.is_default ? <span className="quiet">default</span> : <Badge tone="busy">set here</Badge>,
+    cell: ({ value, is_default }) => (
+      <>
+        {value ? <code className="notes">{value}</code> : <span className="quiet">not set</span>}{" "}
+        {!is_default && <Badge tone="busy">set here</Badge>}
+      </>
+    ),
+  },
+  {
+    title: "Meaning",
+    phone: "untitled",
+    cell: ({ description }) => (
+      <span className="quiet">
+        <WithCode text={description} />
+      </span>
+    ),
   },
 ];
 
 export function Settings({ instance }: { instance: Instance }) {
   const [search, setSearch] = useState("");
   const mayManage = allows(instance.right, "manage");
-  const mayChange = ({ name }: Setting) =>
-    allows(instance.right, name === "boot_order" ? "manage" : "write");
-  const rows = settingsOf(instance).filter(({ name }) =>
-    name.includes(search.trim().toLowerCase().replaceAll(" ", "_")),
+  const wanted = search.trim().toLowerCase();
+  const rows = settingsOf(instance).filter(
+    ({ name, description }) =>
+      name.includes(wanted.replaceAll(" ", "_")) || description.toLowerCase().includes(wanted),
   );
+  const subject = (row: Setting) =>
+    row.kind === "os_parameters" ? "Operating system" : subjectOf(row.name);
+  const subjects = SUBJECT_ORDER.filter((title) => rows.some((row) => subject(row) === title));
 
   return (
     <>
@@ -72,15 +89,22 @@ export function Settings({ instance }: { instance: Instance }) {
             onChange={({ target }) => setSearch(target.value)}
           />
         </search>
-        <Table
-          name="Parameters"
-          rows={rows}
-          columns={COLUMNS}
-          empty="No parameter matches."
-          controls={(row) =>
-            mayChange(row) && <ActionButton action={changeParameter(instance.name, row)} />
-          }
-        />
+        {subjects.map((title) => (
+          <section key={title} className="parameters">
+            <h3>{title}</h3>
+            <Table
+              name={title}
+              rows={rows.filter((row) => subject(row) === title)}
+              columns={COLUMNS}
+              controls={(row) =>
+                mayChange(instance, row) && (
+                  <ActionButton action={changeParameter(instance.name, row)} />
+                )
+              }
+            />
+          </section>
+        ))}
+        {!rows.length && <Empty>No parameter matches.</Empty>}
       </Section>
     </>
   );
@@ -94,27 +118,29 @@ function settingsOf(instance: Instance): Setting[] {
       name,
       value,
       is_default: false,
+      description: "",
+      choices: [],
       kind,
     }));
   });
   return settings.sort((a, b) => Number(a.is_default) - Number(b.is_default));
 }
 
-const changeParameter = (instance: string, { kind, name, value }: Setting) =>
-  action("update_instance", {
+function changeParameter(instance: string, setting: Setting) {
+  const { kind, name, value } = setting;
+  return action("update_instance", {
     ...applyTo(instance, "Change", "Change a parameter of"),
     values: { [kind]: { [name]: value } },
     Form: ({ Field }) => (
-      <Field.Text
-        name={`${kind}.${name}`}
+      <ParameterField
+        Field={Field as Fields<string>}
+        parameter={setting}
         label={name}
-        rows={value.includes("\n") ? 8 : undefined}
-        cleared=""
-        wide
-        hint="The value “default” restores the inherited one."
+        name={`${kind}.${name}`}
       />
     ),
   });
+}
 
 const addParameter = (instance: string) =>
   action("update_instance", {
@@ -138,6 +164,7 @@ const toggleProtection = (instance: Instance) =>
   action("update_instance", {
     ...applyTo(instance.name, instance.protected ? "Unprotect" : "Protect"),
     values: { protected: !instance.protected },
+    isRoutine: !instance.protected,
   });
 
 const changeProject = ({ name, project }: Instance) =>

@@ -8,7 +8,7 @@ import { dateTime } from "../../format";
 import { allows } from "../../session";
 import { CONSISTENCY } from "../backups/columns";
 import { takeSnapshot } from "../instances/lifecycle";
-import { isRunning } from "../instances/power";
+import { isRunning, stop } from "../instances/power";
 
 const COLUMNS: Column<Snapshot>[] = [
   { title: "Name", value: (row) => row.name },
@@ -28,19 +28,23 @@ const COLUMNS: Column<Snapshot>[] = [
 export function Snapshots({ instance }: { instance: Instance }) {
   const { name, snapshots } = instance;
   const mayManage = allows(instance.right, "manage");
+  const stopToRevert = {
+    ...stop(name),
+    verb: "Stop to revert",
+    outcome: () => <p>Now you can revert it to a snapshot.</p>,
+  };
   const controls = (snapshot: Snapshot) =>
     mayManage && (
       <>
-        {snapshot.state !== "incomplete" && <ActionButton action={revert(name, snapshot.name)} />}
+        {snapshot.state !== "incomplete" && (
+          <ActionButton action={isRunning(instance) ? stopToRevert : revert(name, snapshot.name)} />
+        )}
         <ActionButton action={remove(name, snapshot.name)} />
       </>
     );
   return (
     <Section title="Snapshots" controls={mayManage && <ActionButton action={takeSnapshot(name)} />}>
       <Table name="Snapshots" rows={snapshots.toReversed()} columns={COLUMNS} controls={controls} />
-      {mayManage && snapshots.length > 0 && isRunning(instance) && (
-        <p className="quiet">Stop the instance before you revert it.</p>
-      )}
     </Section>
   );
 }

@@ -1,46 +1,67 @@
 import { action } from "../../actions/action";
-import { ActionButton, AdminButton } from "../../actions/host";
+import { InPlace } from "../../actions/in-place";
 import type { Instance } from "../../api/types";
 import { fieldName, valueText } from "../../components/changes";
-import { Facts, Section } from "../../components/layout";
+import { Copyable } from "../../components/copy";
+import { Facts } from "../../components/layout";
+import { Tags } from "../../components/status";
 import { Usage } from "../../components/usage";
-import { capitalize, commas, dateTime, link, mib, osName } from "../../format";
+import { capitalize, count, dateTime, link, mib, osName } from "../../format";
 import { allows, useClusterRight } from "../../session";
 import { applyTo } from "../instances/targets";
+import { Screen } from "./screen";
 
 export function Summary({ instance }: { instance: Instance }) {
   const canReadNodes = useClusterRight("read");
+  const mayWrite = useClusterRight("write");
   const node = (name: string) => (canReadNodes ? <a href={link("nodes", name)}>{name}</a> : name);
-  const controls = (
-    <>
-      {allows(instance.right, "manage") && <ActionButton action={editNotes(instance)} />}
-      <AdminButton action={editTags(instance)} />
-    </>
-  );
+  const { addresses, disk_mib, notes, project, tags } = instance;
+  const facts = {
+    "Operating system": instance.os ? osName(instance.os) : "not installed by Gantry",
+    Addresses: addresses.length ? (
+      <span className="row">
+        {addresses.map((address) => (
+          <Copyable key={address} text={address} />
+        ))}
+      </span>
+    ) : (
+      "none from Gantry"
+    ),
+    Size: `${count(instance.vcpus, "CPU")}, ${mib(instance.memory_mib)} of memory`,
+    Disks: disk_mib ? `${mib(disk_mib)}, ${instance.disk_template}` : "none",
+    Node: node(instance.node),
+    "Secondary node": instance.secondary_node && node(instance.secondary_node),
+    Project: project && <a href={link("projects", project)}>{project}</a>,
+    "Last backup": dateTime(instance.last_backup) || "never",
+    "Last drill": dateTime(instance.last_drill),
+    Tags: (
+      <InPlace
+        label="Tags"
+        text={tags.join(" ")}
+        hint="Separated by spaces."
+        save={mayWrite ? (text) => setTags(instance, text) : undefined}
+      >
+        <Tags tags={tags} />
+      </InPlace>
+    ),
+    Notes: (
+      <InPlace
+        label="Notes"
+        text={notes}
+        rows={4}
+        hint="Everyone who may see the instance can read them."
+        save={allows(instance.right, "manage") ? (text) => setNotes(instance, text) : undefined}
+      >
+        <span className="notes">{notes}</span>
+      </InPlace>
+    ),
+  };
   return (
     <>
-      <Section title="Summary" controls={controls}>
-        <Facts
-          facts={{
-            Node: node(instance.node),
-            "Secondary node": instance.secondary_node && node(instance.secondary_node),
-            Project: instance.project && (
-              <a href={link("projects", instance.project)}>{instance.project}</a>
-            ),
-            "Operating system": instance.os && osName(instance.os),
-            CPUs: instance.vcpus,
-            Memory: mib(instance.memory_mib),
-            Disks: instance.disk_mib
-              ? `${mib(instance.disk_mib)}, ${instance.disk_template}`
-              : "none",
-            Addresses: commas(instance.addresses),
-            "Last backup": dateTime(instance.last_backup) || "never",
-            "Last drill": dateTime(instance.last_drill),
-            Tags: commas(instance.tags),
-          }}
-        />
-        {instance.notes && <p className="card notes">{instance.notes}</p>}
-      </Section>
+      <section className="section split" aria-label="Summary">
+        <Facts facts={facts} asRows />
+        <Screen instance={instance} />
+      </section>
       <Usage kind="instance" name={instance.name} />
     </>
   );
@@ -67,31 +88,16 @@ export function PendingChanges({ instance }: { instance: Instance }) {
   );
 }
 
-const editNotes = ({ name, notes }: Instance) =>
-  action("update_instance", {
-    ...applyTo(name, "Edit notes", "Edit the notes of"),
-    values: { notes },
-    Form: ({ Field }) => (
-      <Field.Text
-        name="notes"
-        label="Notes"
-        rows={6}
-        cleared=""
-        wide
-        hint="Everyone who may see the instance can read them."
-      />
-    ),
-  });
+const setNotes = ({ name }: Instance, notes: string) =>
+  action("update_instance", { ...applyTo(name, "Save the notes of"), values: { notes } });
 
-const editTags = ({ name, tags }: Instance) =>
-  action("update_instance", {
-    ...applyTo(name, "Edit tags", "Edit the tags of"),
-    values: { add_tags: tags },
-    Form: ({ Field }) => (
-      <Field.List name="add_tags" label="Tags" hint="Separated by spaces." wide />
-    ),
-    body: ({ add_tags: wanted }: { add_tags: string[] }) => ({
+function setTags({ name, tags }: Instance, text: string) {
+  const wanted = text.split(/[\s,]+/).filter(Boolean);
+  return action("update_instance", {
+    ...applyTo(name, "Save the tags of"),
+    values: {
       add_tags: wanted.filter((tag) => !tags.includes(tag)),
       remove_tags: tags.filter((tag) => !wanted.includes(tag)),
-    }),
+    },
   });
+}

@@ -1,3 +1,4 @@
+import { Plus } from "lucide-react";
 import { type FormProps, action } from "../../actions/action";
 import { useApi } from "../../api/queries";
 import type { NewInstance } from "../../api/types";
@@ -23,6 +24,7 @@ const NO_INTERFACE = "no interface";
 export const creation = (project?: string) =>
   action("create_instance", {
     verb: "Create",
+    Icon: Plus,
     title: "Create an instance",
     values: {
       project,
@@ -156,7 +158,7 @@ function Placement({ Field, values }: FormProps<Values>) {
         )}
         <Field.Select
           name="disk_template"
-          label="Disk template"
+          label="Storage"
           options={optional("The default", cluster?.disk_templates)}
         />
         <Field.Select name="hypervisor" label="Hypervisor" options={cluster?.hypervisors} />

@@ -16,6 +16,7 @@ export const remove = (targets: Targets) =>
 export const takeSnapshot = (targets: Targets) =>
   action("create_snapshot", {
     ...applyTo(targets, "Take a snapshot", "Take a snapshot of"),
+    isRoutine: true,
     Form: ({ Field }) => <Field.Text name="name" label="Name" placeholder="Automatic" wide />,
   });
 

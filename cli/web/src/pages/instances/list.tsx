@@ -6,15 +6,16 @@ import type { InstanceItem, InstanceOrder, InstanceStatus, Right } from "../../a
 import { Title } from "../../components/layout";
 import { Await } from "../../components/loading";
 import { PAGE_SIZE, useCursor } from "../../components/pager";
-import { Badge, INSTANCE_STATES, InstanceState, Meter } from "../../components/status";
+import { Badge, INSTANCE_STATES, InstanceState, Meter, Tags } from "../../components/status";
 import { type Column, Table } from "../../components/table";
-import { commas, count, decimal, link, mib, queryString } from "../../format";
+import { count, decimal, link, mib, queryString } from "../../format";
 import { allows, useSession } from "../../session";
 import { backUp } from "../backups/actions";
 import { creation } from "./create";
 import { remove, takeSnapshot } from "./lifecycle";
 import { migrate } from "./placement";
 import { forceOff, reboot, start, stop } from "./power";
+import { RowControls } from "./row-controls";
 
 type Criteria = {
   search?: string;
@@ -71,8 +72,8 @@ const COLUMNS: (Column<InstanceItem> & { id?: InstanceOrder })[] = [
     value: (row) => row.disk_mib,
     cell: (row) => row.disk_mib > 0 && mib(row.disk_mib),
   },
-  { title: "Addresses", phone: "hidden", cell: (row) => commas(row.addresses) },
-  { title: "Tags", phone: "hidden", cell: (row) => commas(row.tags) },
+  { title: "Address", phone: "hidden", cell: (row) => row.addresses[0] },
+  { title: "Tags", phone: "hidden", cell: (row) => <Tags tags={row.tags} /> },
 ];
 
 /** The gateway searches, sorts and pages, so the size of the cluster does not matter here. */
@@ -116,6 +117,7 @@ export function Instances({ params }: { params: URLSearchParams }) {
               rows={items}
               rowId={(row) => row.name}
               columns={COLUMNS}
+              controls={(row) => <RowControls instance={row} />}
               empty={
                 search || status || node ? "No instance matches." : "There are no instances yet."
               }

@@ -8,7 +8,11 @@ import { type Targets, applyTo } from "./targets";
 const AUTOMATIC = "Let Gantry choose";
 
 export function migrate(targets: Targets, instance?: Instance) {
-  const description = { ...applyTo(targets, "Migrate"), values: {} };
+  const description = {
+    ...applyTo(targets, "Migrate"),
+    values: {},
+    consequence: "A running guest keeps running, apart from a short pause at the end.",
+  };
   // A mirrored instance can only go to its secondary node.
   if (instance?.secondary_node) return action("migrate_instance", description);
 

@@ -1,3 +1,4 @@
+import { Play, RotateCw, Square } from "lucide-react";
 import { action } from "../../actions/action";
 import type { InstanceItem } from "../../api/types";
 import { link } from "../../format";
@@ -8,14 +9,41 @@ const warning = "Everything that runs in the guest is interrupted.";
 export const isRunning = ({ status }: InstanceItem) =>
   status === "running" || status === "unexpectedly_running";
 
+/** Whether the instance's node takes requests. */
+export const hasNode = ({ status }: InstanceItem) =>
+  status !== "node_down" && status !== "node_offline";
+
+export const canStart = (instance: InstanceItem) =>
+  hasNode(instance) && !isRunning(instance) && instance.status !== "offline";
+
+export const canStop = (instance: InstanceItem) =>
+  hasNode(instance) && instance.status !== "stopped" && instance.status !== "offline";
+
 export const start = (targets: Targets) =>
-  action("start_instance", { ...applyTo(targets, "Start"), values: {} });
+  action("start_instance", {
+    ...applyTo(targets, "Start"),
+    Icon: Play,
+    values: {},
+    isRoutine: true,
+  });
 
 export const stop = (targets: Targets) =>
-  action("stop_instance", { ...applyTo(targets, "Stop"), values: {}, warning });
+  action("stop_instance", {
+    ...applyTo(targets, "Stop"),
+    Icon: Square,
+    values: {},
+    warning,
+    consequence: "The guest is asked to shut down. After two minutes, its power is cut.",
+  });
 
 export const reboot = (targets: Targets) =>
-  action("reboot_instance", { ...applyTo(targets, "Reboot"), values: {}, warning });
+  action("reboot_instance", {
+    ...applyTo(targets, "Reboot"),
+    Icon: RotateCw,
+    values: {},
+    warning,
+    consequence: "The guest is down while it shuts down and boots. It gets its pending changes.",
+  });
 
 export const forceOff = (targets: Targets) =>
   action("stop_instance", {

@@ -1,5 +1,6 @@
 import { action } from "../../actions/action";
 import type { Network, NewConnection } from "../../api/types";
+import { link } from "../../format";
 import { optional, useNames } from "../../forms/options";
 
 const RANGES = "Addresses, or ranges FIRST-LAST.";
@@ -111,4 +112,5 @@ export const removeNetwork = (network_name: string) =>
     verb: "Remove",
     title: `Remove the network ${network_name}`,
     path: { network_name },
+    destination: () => link("networks"),
   });

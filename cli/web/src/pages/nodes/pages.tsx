@@ -5,7 +5,7 @@ import type { Node } from "../../api/types";
 import { Facts, Title } from "../../components/layout";
 import { Await } from "../../components/loading";
 import { Usage } from "../../components/usage";
-import { commas, count } from "../../format";
+import { commas, count, link } from "../../format";
 import { useClusterRight } from "../../session";
 import {
   beginMaintenance,
@@ -22,14 +22,20 @@ import {
 import { FailureForecast } from "./forecast";
 import { LOAD_COLUMNS, NodeState, NodeTable } from "./table";
 
-export const Nodes = () => (
-  <>
-    <Title text="Nodes">
-      <AdminButton action={rollingReboot([])} />
-    </Title>
-    <NodeTable />
-  </>
-);
+export function Nodes() {
+  const menu = (node: Node) => {
+    const { main, other } = actionsOf(node);
+    return <ActionMenu rowName={node.name} actions={[...main, ...other]} />;
+  };
+  return (
+    <>
+      <Title text="Nodes">
+        <AdminButton action={rollingReboot([])} />
+      </Title>
+      <NodeTable controls={useClusterRight("write") ? menu : undefined} />
+    </>
+  );
+}
 
 export function NodePage({ name }: { name: string }) {
   const loaded = useApi("get_node", { path: { node_name: name } });
@@ -50,7 +56,7 @@ export function NodePage({ name }: { name: string }) {
                 ...Object.fromEntries(LOAD_COLUMNS.map(({ title, cell }) => [title, cell?.(node)])),
                 "Secondary for": count(node.secondary_instances, "instance"),
                 Role: node.role === "candidate" ? "master candidate" : node.role,
-                Group: node.group,
+                Group: <a href={link("groups", node.group)}>{node.group}</a>,
                 Address: node.address,
                 Tags: commas(node.tags),
               }}
@@ -69,32 +75,39 @@ export function NodePage({ name }: { name: string }) {
 }
 
 function Controls({ node }: { node: Node }) {
+  const { main, other } = actionsOf(node);
+  return (
+    <>
+      {main.map(
+        (action) =>
+          action && (
+            <ActionButton key={action.id} action={action} isMain={action.id === "recover_node"} />
+          ),
+      )}
+      <ActionMenu actions={other} />
+    </>
+  );
+}
+
+function actionsOf(node: Node) {
   const { name, role } = node;
   const isInService = role !== "drained" && role !== "offline";
   const isAlive = node.is_connected && role !== "offline";
   const hasInstances = node.primary_instances > 0;
   const isAwaited = isAlive && node.displaced_instances.length > 0;
-  return (
-    <>
-      {!isAlive && (role !== "offline" || hasInstances) && (
-        <ActionButton action={recover(name)} isMain />
-      )}
-      {isAlive && (isInService || hasInstances) && <ActionButton action={beginMaintenance(name)} />}
-      {isAwaited ? (
-        <ActionButton action={endMaintenance(node)} />
-      ) : (
-        !isInService && <ActionButton action={returnToService(node)} />
-      )}
-      <ActionMenu
-        actions={[
-          isAlive && rollingReboot([name]),
-          isAlive && role === "candidate" && makeMaster(name),
-          isAlive && role !== "master" && evacuate(name),
-          isInService && role !== "master" && drain(name),
-          role !== "offline" && role !== "master" && markOffline(name),
-          role !== "master" && removeNode(name),
-        ]}
-      />
-    </>
-  );
+  return {
+    main: [
+      !isAlive && (role !== "offline" || hasInstances) && recover(name),
+      isAlive && (isInService || hasInstances) && beginMaintenance(name),
+      isAwaited ? endMaintenance(node) : !isInService && returnToService(node),
+    ],
+    other: [
+      isAlive && rollingReboot([name]),
+      isAlive && role === "candidate" && makeMaster(name),
+      isAlive && role !== "master" && evacuate(name),
+      isInService && role !== "master" && drain(name),
+      role !== "offline" && role !== "master" && markOffline(name),
+      role !== "master" && removeNode(name),
+    ],
+  };
 }

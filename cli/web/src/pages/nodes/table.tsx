@@ -1,13 +1,14 @@
+import type { ReactNode } from "react";
 import { useApi } from "../../api/queries";
 import type { Node } from "../../api/types";
 import { Await } from "../../components/loading";
-import { Badge, Meter } from "../../components/status";
+import { Badge, Meter, type State } from "../../components/status";
 import { type Column, Table } from "../../components/table";
 import { count, decimal, link, mib, queryString } from "../../format";
 
 const used = (total?: number | null, free?: number | null) =>
   total == null || free == null ? null : total - free;
-const usedMemory = (node: Node) => used(node.memory_mib, node.free_memory_mib);
+export const usedMemory = (node: Node) => used(node.memory_mib, node.free_memory_mib);
 const usedDisk = (node: Node) => used(node.disk_mib, node.free_disk_mib);
 
 export const LOAD_COLUMNS: Column<Node>[] = [
@@ -55,7 +56,13 @@ const COLUMNS: Column<Node>[] = [
   ...LOAD_COLUMNS,
 ];
 
-export const NodeTable = ({ group }: { group?: string }) => (
+export const NodeTable = ({
+  group,
+  controls,
+}: {
+  group?: string;
+  controls?: (node: Node) => ReactNode;
+}) => (
   <Await loaded={useApi("list_nodes", {})}>
     {({ items }) => (
       <Table
@@ -63,14 +70,20 @@ export const NodeTable = ({ group }: { group?: string }) => (
         rows={items.filter((node) => !group || node.group === group)}
         rowId={(node) => node.name}
         columns={COLUMNS}
+        controls={controls}
       />
     )}
   </Await>
 );
 
-export function NodeState({ node: { role, is_connected } }: { node: Node }) {
-  if (role === "offline") return <Badge tone="plain">offline</Badge>;
-  if (!is_connected) return <Badge tone="bad">does not answer</Badge>;
-  if (role === "drained") return <Badge tone="warn">drained</Badge>;
-  return <Badge tone="good">{role === "master" || role === "witness" ? role : "online"}</Badge>;
+export function nodeState({ role, is_connected }: Node): State {
+  if (role === "offline") return ["offline", "plain"];
+  if (!is_connected) return ["does not answer", "bad"];
+  if (role === "drained") return ["drained", "warn"];
+  return [role === "master" || role === "witness" ? role : "online", "good"];
+}
+
+export function NodeState({ node }: { node: Node }) {
+  const [text, tone] = nodeState(node);
+  return <Badge tone={tone}>{text}</Badge>;
 }
