@@ -285,9 +285,9 @@ impl DemoCluster {
         print(&format!("In a browser: http://{}", web.address));
         print(&format!("User:         {USER}"));
         print(&format!("Password:     {}", web.password));
-        // Guests outlive their daemons.
+        // Guests outlive their daemons. This spelling stops them in both dialects.
         print(&format!(
-            "End it:       {program} --state-dir {state} instance stop --all --yes \
+            "End it:       {program} --state-dir {state} instance shutdown --all --force-multiple \
              --timeout 0; kill {}; rm -r {}",
             pids.join(" "),
             self.directory.display()
