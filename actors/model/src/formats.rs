@@ -8,12 +8,19 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "u32", into = "u32")]
 pub struct Version<const N: u32>;
 
-impl<const N: u32> TryFrom<u32> for Version<N> {
-    type Error = String;
+/// A stored value has a version that this program cannot read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it has version {found}, but this Gantry only reads version {known}")]
+pub struct UnknownVersion {
+    found: u32,
+    known: u32,
+}
 
-    fn try_from(found: u32) -> Result<Self, String> {
-        let unknown = || format!("it has version {found}, but this Gantry only reads version {N}");
-        (found == N).then_some(Self).ok_or_else(unknown)
+impl<const N: u32> TryFrom<u32> for Version<N> {
+    type Error = UnknownVersion;
+
+    fn try_from(found: u32) -> Result<Self, UnknownVersion> {
+        (found == N).then_some(Self).ok_or(UnknownVersion { found, known: N })
     }
 }
 
