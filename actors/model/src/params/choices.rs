@@ -36,6 +36,9 @@ macro_rules! choices {
         }
 
         impl $name {
+            /// The words of all values.
+            pub const WORDS: &[&str] = &[$($word),*];
+
             /// The word that operators type.
             #[must_use]
             pub fn as_str(self) -> &'static str {
@@ -61,7 +64,7 @@ macro_rules! choices {
         }
 
         impl Choice for $name {
-            const KIND: ParamKind = ParamKind::Word(&[$($word),*]);
+            const KIND: ParamKind = ParamKind::Word(Self::WORDS);
             const OPTIONAL: ParamKind = ParamKind::Word(&["", $($word),*]);
         }
 

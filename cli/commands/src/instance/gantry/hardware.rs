@@ -14,8 +14,6 @@ use gantry_model::params::Firmware;
 use gantry_model::query::Resource;
 use gantry_model::units::MiB;
 
-const FIRMWARE: [Firmware; 3] = [Firmware::Bios, Firmware::Uefi, Firmware::UefiSecure];
-
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct HardwareArgs {
     /// Number of virtual CPUs
@@ -26,7 +24,7 @@ pub(super) struct HardwareArgs {
     #[arg(long, value_name = "SIZE", aliases = ["mem", "ram"], value_parser = parse_size)]
     memory: Option<MiB>,
     /// Firmware of a KVM guest
-    #[arg(long, value_name = "NAME", value_parser = FIRMWARE.map(Firmware::as_str))]
+    #[arg(long, value_name = "NAME", value_parser = Firmware::WORDS.to_vec())]
     firmware: Option<String>,
     /// What a KVM guest boots from, such as disk, cdrom or network
     #[arg(long, value_name = "DEVICE")]
