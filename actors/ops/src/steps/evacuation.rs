@@ -10,12 +10,14 @@ use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::opcodes::{EvacuationMode, InstanceReplaceDisks, NewJob, OpCode};
+use gantry_model::rpc::facts::TypedQuery;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::workflows::{Departure, DepartureRules, GuestMove, MoveMethod, StopPolicy};
 
 use super::departures::{self, Planner, Reports, has_local_disks, sort_for_planning};
 use super::follow_ups::FollowUps;
 use super::guest;
+use crate::require_answer;
 use crate::steps::allocator;
 use crate::steps::allocator::{AllocationRequest, Evacuation, RequestKind, allocable_nodes};
 use crate::{format_names, wrong_input};
@@ -148,7 +150,8 @@ pub(crate) fn plan<'a>(
         let nodes = match placed.map(|placements| placements.get(&instance.name)).transpose() {
             Ok(nodes) => nodes.unwrap_or_default(),
             Err(error) => {
-                stuck.push((instance, error.to_string()));
+                let reason = describe_silent_primary(state, facts, instance);
+                stuck.push((instance, reason.unwrap_or_else(|| error.to_string())));
                 continue;
             }
         };
@@ -182,6 +185,17 @@ pub(crate) fn plan<'a>(
     }
     report_stuck(&mut plan, state, &stuck)?;
     Ok(plan)
+}
+
+/// To an allocator, a node that has not answered has no resources, so it blames a lack of memory.
+fn describe_silent_primary(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Option<String> {
+    let primary = guest::primary(state, instance).ok()?;
+    let fault = require_answer(facts, primary, &TypedQuery::node()).err()?;
+    fault.retryable.then_some(fault.message)
 }
 
 /// The guests of a dead node are down, so waiting for all of them would help none.

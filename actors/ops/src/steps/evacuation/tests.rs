@@ -120,6 +120,17 @@ fn secondary_replicas_leave_a_node_too() {
     );
 }
 
+#[test]
+fn a_replica_that_stays_because_its_primary_is_silent_does_not_blame_the_memory() {
+    let mut fixture = with_mirrored();
+    let secondary = fixture.instance().secondary.expect("mirrored");
+    let request =
+        json!({ "node_name": fixture.state.name_of_node(secondary), "mode": "secondary-only" });
+    fixture.unreachable.insert(fixture.instance().primary);
+    let (_, text) = fixture.check_error(op("NODE_EVACUATE", request));
+    assert!(text.contains("node node2 does not answer"), "{text}");
+}
+
 // covers: O50 O56
 #[test]
 fn an_instance_leaves_its_group() {
