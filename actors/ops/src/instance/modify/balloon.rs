@@ -69,7 +69,10 @@ pub(super) fn below_minmem_warning(
     let remaining = new.memory.0.saturating_sub(ballooned);
     let minmem = memory::min_memory(state, &plan.new);
     let matters = plan.is_running && plan.touches("be/minmem") && op.runtime_mem.is_none();
-    (matters && ballooned > 0 && remaining < minmem.0).then(|| {
+    // Such a guest gets all of its new memory when it starts again, and cannot get it earlier.
+    let awaits_restart =
+        new.memory != old.memory && plan.plugs.iter().all(|plug| plug.device != "be/maxmem");
+    (matters && !awaits_restart && ballooned > 0 && remaining < minmem.0).then(|| {
         format!(" - WARNING: The guest uses less than minmem; `-m {}` gives it more", minmem.0)
     })
 }

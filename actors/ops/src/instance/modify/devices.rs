@@ -30,7 +30,10 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
         if matches!(change.action, DeviceAction::Attach | DeviceAction::Detach) {
             return Err(wrong_input("nics: only disks can be attached and detached"));
         }
-        check_request(&change.values).map_err(|fault| with_nic_context(&change.device, fault))?;
+        check_request(&change.values).map_err(|fault| match change.device {
+            DeviceRef::LAST => fault,
+            _ => with_nic_context(&change.device, fault),
+        })?;
     }
     Ok(())
 }

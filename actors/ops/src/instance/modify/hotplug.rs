@@ -25,7 +25,7 @@ use crate::steps::{cdrom, guest};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) struct HotplugChange {
     /// A name such as `disk/1`, with the device's index after the change or before its removal.
-    device: String,
+    pub(super) device: String,
     change: Hotplug,
 }
 
