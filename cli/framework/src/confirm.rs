@@ -23,9 +23,6 @@ pub async fn confirm(
     question: &str,
     yes: &str,
 ) -> Result<bool, CommandError> {
-    if ctx.globals.yes {
-        return Ok(true);
-    }
     let choices = [('y', yes), ('n', "Do nothing")];
     Ok(choose(ctx, question, &choices).await? == Some('y'))
 }
@@ -82,29 +79,24 @@ pub async fn confirm_by_name(
     name: &str,
 ) -> Result<bool, CommandError> {
     ctx.warn(risk)?;
-    if ctx.globals.yes {
-        return Ok(true);
+    let question = format!("Type the name of the {object_kind} to continue: ");
+    let is_confirmed = prompt_for_name(ctx, &question, name).await?;
+    if !is_confirmed && ctx.io.stdin_is_terminal {
+        ctx.warn(&format!("Not confirmed: that is not {name}."))?;
     }
-    if !ctx.io.stdin_is_terminal {
-        ctx.warn("Not confirmed: there is no terminal. Use --yes-do-it to skip the question.")?;
-        return Ok(false);
-    }
-    ctx.prompt(&format!("Type the name of the {object_kind} to continue: "))?;
-    let typed = read_answer(ctx).await;
-    if typed.as_deref() == Some(name) {
-        return Ok(true);
-    }
-    ctx.warn(&format!("Not confirmed: that is not {name}."))?;
-    Ok(false)
+    Ok(is_confirmed)
 }
 
-/// Asks the user to pick one of `choices`. The last choice is the default. Returns `None` if stdin
-/// is not a terminal.
+/// Asks the user to pick one of `choices`. The last choice is the default. Returns `y` with
+/// `--yes`, and else `None` if stdin is not a terminal.
 async fn choose(
     ctx: &mut Context<'_>,
     question: &str,
     choices: &[(char, &str)],
 ) -> Result<Option<char>, CommandError> {
+    if ctx.globals.yes {
+        return Ok(Some('y'));
+    }
     if !ctx.io.stdin_is_terminal {
         ctx.warn(question)?;
         ctx.warn("Not confirmed: there is no terminal.")?;
@@ -152,9 +144,6 @@ pub async fn confirm_multiple(
     names: &[String],
     extra: &str,
 ) -> Result<bool, CommandError> {
-    if ctx.globals.yes {
-        return Ok(true);
-    }
     let question = format!(
         "The {verb} will operate on {} {object_kind}.\n{extra}Do you want to continue?",
         names.len()

@@ -225,13 +225,14 @@ impl InstanceSelectionArgs {
         self.check_names(mode)?;
         let targets = match mode {
             Mode::Names => select_by_name(ctx, &self.names).await?,
-            Mode::All => select_matching(ctx, |_| true).await?,
+            Mode::All => select_matching(list_candidates(ctx).await?, |_| true),
             Mode::Filter => select_by_filter(ctx, &self.names).await?,
             Mode::Tags => {
+                let instances = list_candidates(ctx).await?;
                 if ctx.dialect == Dialect::Gantry {
-                    refuse_names_among_tags(ctx, &self.names).await?;
+                    refuse_names_among_tags(&instances, &self.names)?;
                 }
-                select_matching(ctx, |instance| has_any(&instance.tags, &self.names)).await?
+                select_matching(instances, |instance| has_any(&instance.tags, &self.names))
             }
             Mode::Nodes(role) => {
                 ctx.record_typed_names(Resource::Node, &self.names);
@@ -270,11 +271,7 @@ async fn select_by_name(
 }
 
 /// `web1 --tags prod` looks as if it were about web1, but would select other instances.
-async fn refuse_names_among_tags(
-    ctx: &mut Context<'_>,
-    tags: &[String],
-) -> Result<(), CommandError> {
-    let instances: Vec<Candidate> = ctx.client().await?.list(&[]).await?;
+fn refuse_names_among_tags(instances: &[Candidate], tags: &[String]) -> Result<(), CommandError> {
     let is_name = |word: &str| {
         let mut names = instances.iter().flat_map(|other| abbreviations(other.name.as_str()));
         names.any(|name| name == word)
@@ -320,12 +317,16 @@ fn selection_error(error: ClientError, names: &[String]) -> CommandError {
     }
 }
 
-/// Returns all instances that match the predicate, sorted by name, except forthcoming ones.
-async fn select_matching(
-    ctx: &mut Context<'_>,
+/// Returns all instances, sorted by name.
+async fn list_candidates(ctx: &mut Context<'_>) -> Result<Vec<Candidate>, CommandError> {
+    Ok(ctx.client().await?.list(&[]).await?)
+}
+
+/// Returns the instances that match the predicate, except forthcoming ones.
+fn select_matching(
+    instances: Vec<Candidate>,
     predicate: impl Fn(&Candidate) -> bool,
-) -> Result<Vec<Target>, CommandError> {
-    let instances: Vec<Candidate> = ctx.client().await?.list(&[]).await?;
+) -> Vec<Target> {
     let target = |Candidate { name, hypervisor, start_order, start_delay, .. }| Target {
         name,
         hypervisor,
@@ -333,7 +334,7 @@ async fn select_matching(
         start_delay,
     };
     let existing = instances.into_iter().filter(|instance| !instance.forthcoming);
-    Ok(existing.filter(predicate).map(target).collect())
+    existing.filter(predicate).map(target).collect()
 }
 
 async fn select_by_nodes(
@@ -341,7 +342,7 @@ async fn select_by_nodes(
     nodes: &BTreeSet<NodeName>,
     role: NodeRole,
 ) -> Result<Vec<Target>, CommandError> {
-    select_matching(ctx, |instance| {
+    Ok(select_matching(list_candidates(ctx).await?, |instance| {
         let primary = nodes.contains(&instance.primary);
         let secondary = instance.secondaries.iter().any(|node| nodes.contains(node));
         match role {
@@ -349,8 +350,7 @@ async fn select_by_nodes(
             NodeRole::Primary => primary,
             NodeRole::Secondary => secondary,
         }
-    })
-    .await
+    }))
 }
 
 fn has_any(tags: &[String], wanted: &[String]) -> bool {
