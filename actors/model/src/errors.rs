@@ -169,6 +169,8 @@ pub enum FaultDetail {
     CanceledByCluster,
     /// A project has too little of this quota left or, with `None`, does not exist.
     ClaimRefused(Option<crate::accounts::QuotaKind>),
+    /// The innermost message is Ganeti's, which scripts match. This says the same to a person.
+    PlainWords(String),
 }
 
 impl Fault {
@@ -237,6 +239,22 @@ impl Fault {
         Self { detail: Some(Box::new(detail)), ..self }
     }
 
+    /// Adds another wording to a fault that has just been made with one of Ganeti's messages.
+    #[must_use]
+    pub fn with_plain_words(self, text: impl Into<String>) -> Self {
+        self.with_detail(FaultDetail::PlainWords(text.into()))
+    }
+
+    /// The same fault, with the text of [`Self::with_plain_words`] instead of Ganeti's message.
+    #[must_use]
+    pub fn in_plain_words(&self) -> Self {
+        let mut plain = self.clone();
+        if let Some(FaultDetail::PlainWords(text)) = self.detail.as_deref() {
+            plain.chain.last_mut().unwrap_or(&mut plain.message).clone_from(text);
+        }
+        plain
+    }
+
     /// Marks the fault as retryable.
     #[must_use]
     pub fn into_retryable(mut self) -> Self {
@@ -289,6 +307,13 @@ mod tests {
             .context("open disk.img")
             .context("start instance web1");
         assert_eq!(fault.one_line(), "start instance web1: open disk.img: no such file");
+    }
+
+    #[test]
+    fn plain_words_replace_only_the_innermost_message() {
+        let fault = Fault::new(FaultCode::UnknownEntity, "Node 'a' not known");
+        let fault = fault.with_plain_words("there is no node a").context("move web1");
+        assert_eq!(fault.in_plain_words().one_line(), "move web1: there is no node a");
     }
 
     #[test]

@@ -22,6 +22,18 @@ impl MiB {
     pub fn from_bytes_floor(bytes: u64) -> Self {
         Self(bytes / Self(1).bytes())
     }
+
+    /// The size in the largest unit that fits, such as `512 MiB`, `4 GiB` or `1.5 TiB`.
+    #[must_use]
+    pub fn in_words(self) -> String {
+        let (number, unit) = match self.0 {
+            ..1024 => return self.to_string(),
+            1024..1_048_576 => (self.0 as f64 / 1024.0, "GiB"),
+            _ => (self.0 as f64 / 1_048_576.0, "TiB"),
+        };
+        let digits = format!("{number:.1}");
+        format!("{} {unit}", digits.strip_suffix(".0").unwrap_or(&digits))
+    }
 }
 
 impl std::fmt::Display for MiB {
@@ -166,6 +178,12 @@ impl Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_have_a_unit_and_no_needless_digit() {
+        let sizes = [0, 1023, 4096, 1536, 3 << 19].map(|mib| MiB(mib).in_words());
+        assert_eq!(sizes, ["0 MiB", "1023 MiB", "4 GiB", "1.5 GiB", "1.5 TiB"]);
+    }
 
     #[test]
     fn a_timestamp_far_in_the_future_counts_as_elapsed() {

@@ -215,11 +215,13 @@ fn expand_name<'a, N: Ord + Clone, U: Clone>(
 #[must_use]
 pub fn not_known_fault(kind: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{kind} '{name}' not known"))
+        .with_plain_words(format!("there is no {} {name}", kind.to_lowercase()))
 }
 
 /// Returns Ganeti's error for a missing object that a query names.
 pub(crate) fn not_found_fault(kind: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{kind} name {name} not found"))
+        .with_plain_words(format!("there is no {} {name}", kind.to_lowercase()))
 }
 
 /// Returns the error for a missing object for which Ganeti has no message, such as a lock.

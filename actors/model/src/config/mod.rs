@@ -29,6 +29,7 @@ mod node_change;
 mod node_params;
 pub mod os;
 mod policy;
+mod policy_violation;
 pub mod private_network;
 mod rate_limits;
 pub mod replicas;
@@ -67,6 +68,7 @@ pub use policy::{
     InstancePolicy, InstanceResources, InstanceSpec, InvalidRatio, PolicyChange, PolicyError,
     Ratio, SPEC_NAMES, SpecBounds,
 };
+pub use policy_violation::PolicyViolation;
 pub use rate_limits::RateLimits;
 pub use settings::{
     COLLECTORS, COMPRESSION_TOOLS, ClusterSettings, Collector, DISK_STATE_KEYS, HV_STATE_KEYS,

@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::PolicyViolation;
 use crate::config::DiskTemplate;
 use crate::config::disks::ganeti_template_names;
 
@@ -314,20 +315,16 @@ impl InstancePolicy {
         }
     }
 
-    /// The instance's violations of the policy, as Ganeti's messages. Empty if there are none.
+    /// The instance's violations of the policy. Empty if there are none.
     #[must_use]
-    pub fn violations(&self, instance: &InstanceResources) -> Vec<String> {
+    pub fn violations(&self, instance: &InstanceResources) -> Vec<PolicyViolation> {
         let mut violations = Vec::new();
         if !self.disk_templates.contains(&instance.template) {
-            let names: Vec<&str> =
-                self.disk_templates.iter().map(|template| template.as_str()).collect();
-            // Ganeti omits the colon for instances without disks.
-            let colon = if instance.disk_sizes.is_empty() { "" } else { ":" };
-            violations.push(format!(
-                "Disk template {} is not allowed (allowed templates{colon} {})",
-                instance.template,
-                names.join(", ")
-            ));
+            violations.push(PolicyViolation::Template {
+                template: instance.template,
+                allowed: self.disk_templates.clone(),
+                has_disks: !instance.disk_sizes.is_empty(),
+            });
         }
         let per_bounds = self.bounds.iter().map(|bounds| bounds.violations(instance));
         violations.extend(per_bounds.min_by_key(Vec::len).unwrap_or_default());
@@ -336,18 +333,18 @@ impl InstancePolicy {
 }
 
 impl SpecBounds {
-    fn violations(&self, instance: &InstanceResources) -> Vec<String> {
+    fn violations(&self, instance: &InstanceResources) -> Vec<PolicyViolation> {
         let InstanceResources {
             memory_size, cpu_count, nic_count, spindle_use, disk_sizes, ..
         } = instance;
-        let mut checked: Vec<Option<String>> = vec![
+        let mut checked = vec![
             self.violation("memory-size", *memory_size),
             self.violation("cpu-count", *cpu_count),
             self.violation("nic-count", *nic_count),
             self.violation("spindle-use", *spindle_use),
         ];
         for (idx, size) in disk_sizes.iter().enumerate() {
-            checked.push(self.labeled_violation("disk-size", &format!("disk-size/{idx}"), *size));
+            checked.push(self.violation_at("disk-size", Some(idx), *size));
         }
         if !disk_sizes.is_empty() {
             checked.push(self.violation("disk-count", disk_sizes.len() as u64));
@@ -355,15 +352,18 @@ impl SpecBounds {
         checked.into_iter().flatten().collect()
     }
 
-    fn violation(&self, name: &str, value: u64) -> Option<String> {
-        self.labeled_violation(name, name, value)
+    fn violation(&self, name: &'static str, value: u64) -> Option<PolicyViolation> {
+        self.violation_at(name, None, value)
     }
 
-    fn labeled_violation(&self, name: &str, label: &str, value: u64) -> Option<String> {
-        let min = self.min.get(name)?;
-        let max = self.max.get(name)?;
-        let outside = value < min || value > max;
-        outside.then(|| format!("{label} value {value} is not in range [{min}, {max}]"))
+    fn violation_at(
+        &self,
+        name: &'static str,
+        disk: Option<usize>,
+        value: u64,
+    ) -> Option<PolicyViolation> {
+        let allowed = self.min.get(name)?..=self.max.get(name)?;
+        (!allowed.contains(&value)).then_some(PolicyViolation::Range { name, disk, value, allowed })
     }
 }
 
@@ -421,13 +421,13 @@ mod tests {
     #[test]
     fn default_policy_allows_standard_and_diskless_instances() {
         assert_eq!(policy().check(), Ok(()));
-        assert_eq!(policy().violations(&standard_instance()), Vec::<String>::new());
+        assert_eq!(policy().violations(&standard_instance()), []);
         let diskless = InstanceResources {
             disk_sizes: vec![],
             template: DiskTemplate::Diskless,
             ..standard_instance()
         };
-        assert_eq!(policy().violations(&diskless), Vec::<String>::new());
+        assert_eq!(policy().violations(&diskless), []);
     }
 
     // covers: P2 P6
@@ -442,7 +442,7 @@ mod tests {
             template: DiskTemplate::SharedFile,
         };
         assert_eq!(
-            policy().violations(&instance),
+            Vec::from_iter(policy().violations(&instance).iter().map(ToString::to_string)),
             [
                 "Disk template sharedfile is not allowed (allowed templates: file, diskless)",
                 "memory-size value 65536 is not in range [128, 32768]",
@@ -463,7 +463,7 @@ mod tests {
         large.max.memory_size = 80_000;
         policy.bounds.push(large);
         let fits_second = InstanceResources { memory_size: 65_536, ..standard_instance() };
-        assert_eq!(policy.violations(&fits_second), Vec::<String>::new());
+        assert_eq!(policy.violations(&fits_second), []);
         let fits_none =
             InstanceResources { memory_size: 36_000, cpu_count: 9, ..standard_instance() };
         assert_eq!(policy.violations(&fits_none).len(), 2);

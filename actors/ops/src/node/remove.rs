@@ -42,10 +42,16 @@ impl LogicalUnit for NodeRemove {
         let Some(node) = state.node_by_name(name) else {
             return Err(not_known_fault("Node", name.as_str()));
         };
-        let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+        let refuse = |ganeti: &str, plain: String| {
+            Err(Fault::new(FaultCode::WrongInput, ganeti).with_plain_words(plain))
+        };
+        let name = &node.name;
         if state.master == Some(node.uuid) {
             let text = "Node is the master node, failover to another node is required";
-            return refuse(text.into());
+            let plain = format!(
+                "node {name} is the master; first run `gnt-cluster master-failover` on another master candidate"
+            );
+            return refuse(text, plain);
         }
         // As in Ganeti, the error names only the first instance.
         let mut instances = state
@@ -57,7 +63,11 @@ impl LogicalUnit for NodeRemove {
                 "Instance {} is still running on the node, please remove first",
                 instance.name
             );
-            return refuse(text);
+            let plain = format!(
+                "node {name} still has the instance {}; `gnt-node maintain {name}` moves all away",
+                instance.name
+            );
+            return refuse(&text, plain);
         }
         let only_on_node = state
             .detached

@@ -1,6 +1,7 @@
 //! Checks instances against the instance policy.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::PolicyViolation;
 use gantry_model::config::{Cluster, Defaults, Instance, InstancePolicy, InstanceResources, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::InstanceCreate;
@@ -34,14 +35,25 @@ pub(crate) fn check_request(defaults: Defaults<'_>, op: &InstanceCreate) -> Resu
     reject_violations(defaults, &defaults.policy().violations(&resources))
 }
 
-fn reject_violations(defaults: Defaults<'_>, found: &[String]) -> Result<(), Fault> {
+fn reject_violations(defaults: Defaults<'_>, found: &[PolicyViolation]) -> Result<(), Fault> {
     if found.is_empty() {
         return Ok(());
     }
     let group = group_name(defaults);
-    let found = found.join(", ");
-    let text = format!("Instance allocation to group {group} violates policy: {found}");
-    Err(Fault::new(FaultCode::PolicyViolation, text))
+    Err(to_fault(&format!("Instance allocation to group {group} violates policy"), defaults, found))
+}
+
+/// `introduction` begins the message for Ganeti's scripts.
+fn to_fault(introduction: &str, defaults: Defaults<'_>, found: &[PolicyViolation]) -> Fault {
+    let plain: Vec<String> = found.iter().map(PolicyViolation::in_plain_words).collect();
+    let group = group_name(defaults);
+    Fault::new(FaultCode::PolicyViolation, format!("{introduction}: {}", join_violations(found)))
+        .with_plain_words(format!("{} (the instance policy of group {group})", plain.join("; ")))
+}
+
+/// Ganeti's message for several violations.
+pub(crate) fn join_violations(found: &[PolicyViolation]) -> String {
+    found.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 fn group_name(defaults: Defaults<'_>) -> &str {
@@ -63,15 +75,11 @@ pub(crate) fn check_change(
     if found.is_empty() {
         return Ok(None);
     }
-    fail_or_warn(format!("the instance policy does not allow this: {}", found.join(", ")), ignored)
+    fail_or_warn(to_fault("the instance policy does not allow this", defaults, &found), ignored)
 }
 
-fn fail_or_warn(text: String, ignored: bool) -> Result<Option<String>, Fault> {
-    if ignored {
-        Ok(Some(format!(" - WARNING: {text}")))
-    } else {
-        Err(Fault::new(FaultCode::PolicyViolation, text))
-    }
+fn fail_or_warn(fault: Fault, ignored: bool) -> Result<Option<String>, Fault> {
+    if ignored { Ok(Some(format!(" - WARNING: {fault}"))) } else { Err(fault) }
 }
 
 /// Checks that the group is connected to all networks of an incoming instance.
@@ -126,12 +134,9 @@ pub(crate) fn check_new_group(
     if found.is_empty() {
         return Ok(None);
     }
-    let text = format!(
-        "Instance does not meet target node group's ({}) instance policy: {}",
-        group_name(defaults),
-        found.join(", ")
-    );
-    fail_or_warn(text, ignored)
+    let group = group_name(defaults);
+    let text = format!("Instance does not meet target node group's ({group}) instance policy");
+    fail_or_warn(to_fault(&text, defaults, &found), ignored)
 }
 
 /// Lists the ways in which an instance violates a policy.
@@ -139,7 +144,7 @@ pub(crate) fn find_violations(
     policy: &InstancePolicy,
     cluster: &Cluster,
     instance: &Instance,
-) -> Vec<String> {
+) -> Vec<PolicyViolation> {
     let beparams = instance.beparams.apply_to(&cluster.beparams);
     // With exclusive storage, the actual spindles of the disks count instead of `spindle_use`.
     let spindles = instance.disks.iter().filter_map(|disk| disk.location.spindles());
@@ -200,7 +205,7 @@ mod tests {
                 let name = "lv".into();
                 disk.location = DiskLocation::Plain { group, name, stripes: 1, spindles };
             }
-            find_violations(&policy, cluster, &instance).join(", ")
+            join_violations(&find_violations(&policy, cluster, &instance))
         };
         assert!(
             !violations_with(None).contains("spindle")

@@ -12,6 +12,7 @@ use gantry_model::verify::{Code, DiskDefect, Problem, Remedy};
 use super::{Findings, Scope};
 use crate::steps::departures::describe_newest_backup;
 use crate::steps::policy::find_violations;
+use crate::steps::policy::join_violations;
 
 pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     let Scope { state, cluster, evidence, group, .. } = scope;
@@ -49,7 +50,12 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         let policy_violations = find_violations(&policy, cluster, instance);
         if !policy_violations.is_empty() {
             let fix = format!("run `gnt-instance modify {name}`, or change the group's policy");
-            findings.add_warning(Code::InstancePolicy, name, policy_violations.join(", "), fix);
+            findings.add_warning(
+                Code::InstancePolicy,
+                name,
+                join_violations(&policy_violations),
+                fix,
+            );
         }
     }
     super::addresses::check_pools(scope, findings);

@@ -225,7 +225,7 @@ fn corrupt_config_text(details: &str) -> String {
     format!("Corrupt configuration file: {details}\nAborting.")
 }
 
-pub(super) fn fault_details(fault: &Fault) -> String {
+fn fault_details(fault: &Fault) -> String {
     let mut details = fault.message.clone();
     for cause in &fault.chain {
         details.push_str("\n  caused by: ");

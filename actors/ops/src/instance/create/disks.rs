@@ -150,7 +150,7 @@ pub(super) fn describe_shortage(
         return None;
     };
     let needed = needed_space(op, cluster).get(pool.as_str()).copied().unwrap_or_default();
-    (*free < needed).then(|| format!("{free} free for disks"))
+    (*free < needed).then(|| format!("{} free for disks", free.in_words()))
 }
 
 pub(super) fn no_pool_error(template: DiskTemplate) -> Fault {

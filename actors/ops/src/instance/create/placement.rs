@@ -89,7 +89,7 @@ fn suitable_nodes(
     let op = &creation.op;
     let queries = queries(creation, cluster);
     let mut fit = Vec::new();
-    let mut reasons = Vec::new();
+    let mut reasons: Vec<(String, Vec<&str>)> = Vec::new();
     for node in allocator::eligible_nodes(op, state)? {
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
@@ -103,14 +103,19 @@ fn suitable_nodes(
         });
         match problem {
             None => fit.push(node.name.to_string()),
-            Some(problem) => reasons.push(format!("{}: {problem}", node.name)),
+            Some(problem) => match reasons.iter_mut().find(|(other, _)| *other == problem) {
+                Some((_, nodes)) => nodes.push(node.name.as_str()),
+                None => reasons.push((problem, vec![node.name.as_str()])),
+            },
         }
     }
     if !fit.is_empty() {
         return Ok(fit);
     }
     let reasons = if !reasons.is_empty() {
-        reasons.join("; ")
+        let reason =
+            |(problem, nodes): &(String, Vec<&str>)| format!("{}: {problem}", nodes.join(", "));
+        reasons.iter().map(reason).collect::<Vec<_>>().join("; ")
     } else if allocable_nodes(state).is_empty() {
         "all are offline, drained or cannot run instances".to_owned()
     } else {

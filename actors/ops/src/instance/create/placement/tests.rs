@@ -187,8 +187,8 @@ fn error_lists_the_reasons_when_no_node_fits() {
     fixture.storage_free = MiB(100);
     let (code, text) = fixture.check_error(without_nodes(create()));
     assert_eq!(code, FaultCode::InsufficientResources);
-    let start = "no node can take instance web1: node1: 100 MiB free for disks; node2: ";
-    assert!(text.starts_with(start), "{text}");
+    let start = "no node can take instance web1: node1, node2";
+    assert!(text.starts_with(start) && text.ends_with(": 100 MiB free for disks"), "{text}");
     let mut fixture = Fixture::new();
     fixture.info.memory_free = MiB(10);
     let (code, text) = fixture.check_error(without_nodes(create()));
