@@ -34,6 +34,39 @@ const KEPT_SNAPSHOTS_MAX: u32 = 48;
 /// The name of [`InstanceSettings::project`].
 const PROJECT: &str = "project";
 
+/// The meaning of each setting, for the help of its option and for the API.
+const DESCRIPTIONS: [(&str, &str); 14] = [
+    ("project", "Project whose members may use the instance, or none"),
+    ("protected", "Refuse to remove the instance or its disks, and to overwrite them"),
+    ("notes", "Free text of up to 2048 bytes; an empty text removes it"),
+    (
+        "start_order",
+        "Position among instances that start together; low numbers start first, and none last",
+    ),
+    ("start_delay", "Seconds that later instances wait after this one has started (default 0)"),
+    (
+        "snapshot_schedule",
+        "When to take snapshots: a cron expression, @daily, times such as 02:30,14:30, or none",
+    ),
+    (
+        "snapshot_keep",
+        "Scheduled snapshots to keep, such as last=3,daily=7,weekly=4,monthly=6 (default last=7)",
+    ),
+    (
+        "snapshot_time_zone",
+        "Time zone of the snapshot schedule, such as Europe/Berlin (default UTC)",
+    ),
+    (
+        "limit_disk_read",
+        "Bytes per second that the guest may read from each disk, such as 50M, or none",
+    ),
+    ("limit_disk_write", "Bytes per second that the guest may write to each disk, or none"),
+    ("limit_disk_read_iops", "Read requests per second for each disk, or none"),
+    ("limit_disk_write_iops", "Write requests per second for each disk, or none"),
+    ("limit_net_in", "Bytes per second that the guest may receive on each interface, or none"),
+    ("limit_net_out", "Bytes per second that the guest may send on each interface, or none"),
+];
+
 /// How an instance is operated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -201,7 +234,15 @@ impl InstanceSettings {
         self.all_rows().into_iter().filter(|row| !defaults.contains(row)).collect()
     }
 
-    fn all_rows(&self) -> [(&'static str, String); 14] {
+    /// Says what a setting means, and which values it takes. Empty for an unknown name.
+    #[must_use]
+    pub fn describe(name: &str) -> &'static str {
+        DESCRIPTIONS.iter().find(|(known, _)| *known == name).map_or("", |(_, text)| text)
+    }
+
+    /// The names and texts of all settings.
+    #[must_use]
+    pub fn all_rows(&self) -> [(&'static str, String); 14] {
         let Self { protected, notes, start, snapshots, limits, project } = self;
         let or_none = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
         [

@@ -65,3 +65,10 @@ fn only_a_real_name_puts_an_instance_into_a_project() {
         assert_eq!(project(text), None, "{text}");
     }
 }
+
+#[test]
+fn each_setting_is_described() {
+    for (name, _) in InstanceSettings::default().all_rows() {
+        assert_ne!(InstanceSettings::describe(name), "", "{name}");
+    }
+}
