@@ -162,9 +162,13 @@ fn serialization_bug(error: &serde_json::Error) -> Failure {
 
 fn error_document(error: &CommandError, dialect: Dialect) -> Value {
     let reword = |lines: &[String]| Vec::from_iter(lines.iter().map(|line| dialect.reword(line)));
+    let mut text = failure_lines(&error.error, dialect);
+    if text.is_empty() {
+        text.push(error.error.to_string());
+    }
     json!({
         "exit_code": ExitCode::from(error.kind).0,
-        "text": reword(&failure_lines(&error.error, dialect)),
+        "text": reword(&text),
         "hints": reword(&error.hints),
         "fault": error.fault().map(fault_document),
     })

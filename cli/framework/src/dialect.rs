@@ -1,6 +1,7 @@
 //! The two ways in which commands are spelled and answer.
 
-use gantry_client::command_names::with_gantry_names;
+use gantry_client::wording::with_gantry_names;
+use gantry_client::wording::{field_name, job_title};
 
 use crate::io::Io;
 use crate::program::Program;
@@ -52,29 +53,22 @@ impl Dialect {
         }
     }
 
-    /// Rewrites a value that a job has reported in Python's notation.
+    /// Names the parameters in a list such as `be/vcpus,hv/firmware`.
     #[must_use]
-    pub fn reword_value(self, value: &str) -> &str {
-        match (self, value) {
-            (Self::Gantry, "True") => "yes",
-            (Self::Gantry, "False") => "no",
-            (Self::Gantry, "None") => "none",
-            _ => value,
+    pub fn name_parameters(self, paths: &str) -> String {
+        let name = |path: &str| field_name(&Vec::from_iter(path.split('/')));
+        match self {
+            Self::Ganeti => paths.to_owned(),
+            Self::Gantry => paths.split(',').map(name).collect::<Vec<_>>().join(", "),
         }
     }
 
-    /// Rewrites the names of parameters in a list such as `be/vcpus, hv/firmware`.
+    /// Says what a job does, given the summaries of its opcodes.
     #[must_use]
-    pub fn reword_parameters(self, names: &str) -> String {
-        if self == Self::Ganeti {
-            return names.to_owned();
+    pub fn name_job(self, summaries: Vec<String>) -> String {
+        match self {
+            Self::Ganeti => summaries.join(", "),
+            Self::Gantry => job_title(summaries.into_iter()),
         }
-        let words = names.split(',').map(str::trim).map(|name| match name {
-            "be/vcpus" => "cpus",
-            "be/maxmem" => "memory",
-            "be/minmem" => "minimum memory",
-            _ => name.strip_prefix("hv/").or(name.strip_prefix("be/")).unwrap_or(name),
-        });
-        words.collect::<Vec<_>>().join(", ")
     }
 }

@@ -81,7 +81,7 @@ pub struct SubmitArgs {
     /// Print the job number on standard output
     #[arg(long)]
     pub print_jobid: bool,
-    /// Show what the job would do (locks, nodes, steps, changes), but do not submit it
+    /// Show what the job would do, but do not submit it
     #[arg(long, conflicts_with_all = ["submit", "print_jobid"])]
     pub plan: bool,
     #[arg(skip)]

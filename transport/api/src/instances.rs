@@ -93,6 +93,8 @@ pub struct Instance {
     pub protected: bool,
     /// The other settings that differ from their defaults, such as `start_order`.
     pub settings: Parameters,
+    /// Each of those settings, even if it has its default, with its meaning.
+    pub all_settings: Vec<Parameter>,
     pub hypervisor_parameters: Vec<Parameter>,
     pub backend_parameters: Vec<Parameter>,
     /// Its own public ones.
@@ -126,4 +128,6 @@ pub struct PendingChange {
     pub running: String,
     /// Empty if it will have none.
     pub configured: String,
+    /// The same in words, such as `CPUs from 1 to 2`. The wording may change.
+    pub text: String,
 }

@@ -72,4 +72,7 @@ pub struct Change {
     pub before: Value,
     /// Null if the value is removed.
     pub after: Value,
+    /// The differences in words, such as `CPUs from 1 to 2`; empty if they mean nothing to a user.
+    /// They name the object only if `field` is empty. The wording may change.
+    pub texts: Vec<String>,
 }

@@ -20,7 +20,7 @@
 mod accounts;
 mod certificates;
 mod client;
-pub mod command_names;
+
 pub mod cross_cluster;
 mod endpoint;
 mod error;
@@ -45,6 +45,7 @@ mod tunnel;
 mod view;
 pub mod views;
 mod watch;
+pub mod wording;
 mod workflows;
 
 pub use accounts::NewToken;

@@ -7,7 +7,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use gantry_client::ClientError;
-use gantry_client::command_names::with_gantry_names;
+use gantry_client::wording::with_gantry_names;
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_wire::ErrorChain;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};

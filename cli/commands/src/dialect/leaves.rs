@@ -2,7 +2,7 @@
 
 use clap::builder::Resettable;
 use clap::{Arg, ArgAction, Command, Id, Subcommand as _};
-use gantry_client::command_names::gantry_name;
+use gantry_client::wording::gantry_name;
 use gantry_framework::program::Program;
 
 use super::commands::GantryOnlyCommand;

@@ -7,7 +7,7 @@ use gantry_framework::parse::ParseError;
 use gantry_model::opcodes::NodeQueryStorage;
 use gantry_model::query::{Cell, FieldKind};
 use gantry_model::storage_units::StorageKind;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::on_nodes::{OnNodesArgs, Row, list_on_nodes};
 
@@ -35,12 +35,6 @@ fn cell(row: &[Value], idx: usize) -> Cell {
     row.get(idx).cloned().map_or(Cell::Unavailable, Cell::Value)
 }
 
-/// Formats a flag as Y or N, as in Ganeti.
-fn flag_cell(row: &[Value], idx: usize) -> Cell {
-    let flag = row.get(idx).and_then(Value::as_bool);
-    flag.map_or(Cell::Unavailable, |flag| Cell::Value(json!(if flag { "Y" } else { "N" })))
-}
-
 const COLUMNS: &[Column<Row>] = &[
     column!("node", "Node", Text, |row| cell(row, 0)),
     column!("type", "Type", Text, |row| cell(row, 1)),
@@ -48,7 +42,7 @@ const COLUMNS: &[Column<Row>] = &[
     column!("size", "Size", Unit, |row| cell(row, 3)),
     column!("used", "Used", Unit, |row| cell(row, 4)),
     column!("free", "Free", Unit, |row| cell(row, 5)),
-    column!("allocatable", "Allocatable", Text, |row| flag_cell(row, 6)),
+    column!("allocatable", "Allocatable", Bool, |row| cell(row, 6)),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -41,7 +41,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let zone = (ctx.io.time_zone)();
     for event in &events {
-        for line in event_lines(event, &zone) {
+        for line in event_lines(event, &zone, ctx.dialect) {
             ctx.print_line(&line)?;
         }
     }

@@ -66,8 +66,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let is_selected =
             |event: &&Event| args.kinds.is_empty() || args.kinds.contains(&event_kind(event));
         for event in batch.events.iter().filter(is_selected) {
-            let lines =
-                if as_json { vec![json!(event).to_string()] } else { event_lines(event, &zone) };
+            let lines = if as_json {
+                vec![json!(event).to_string()]
+            } else {
+                event_lines(event, &zone, ctx.dialect)
+            };
             for line in &lines {
                 ctx.print_line(line)?;
             }

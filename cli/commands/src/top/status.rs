@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use gantry_client::ClientError;
 use gantry_client::views::JobView;
+use gantry_client::wording::job_title;
 use gantry_client::{Client, View};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::listing::vocabulary::status_word;
 use gantry_framework::output::escape::escape_controls;
-use gantry_framework::output::plain::format_size;
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{DisplayedRole, Filter, FilterValue, InstanceStatus, Resource};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_model::verify::format_age;
+use gantry_model::verify::{Code, Finding, Problem};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -31,6 +33,7 @@ pub(crate) struct Args {}
 
 #[derive(Deserialize)]
 struct NodeRoom {
+    name: String,
     role: DisplayedRole,
     vm_capable: bool,
     mtotal: Option<MiB>,
@@ -46,7 +49,7 @@ impl NodeRoom {
     fn condition(&self) -> &'static str {
         match self.role {
             DisplayedRole::Offline => "offline",
-            _ if self.vm_capable && self.mtotal.is_none() => "not answering",
+            _ if self.vm_capable && self.mtotal.is_none() => NOT_ANSWERING,
             DisplayedRole::Drained => "drained",
             _ => IN_SERVICE,
         }
@@ -54,6 +57,7 @@ impl NodeRoom {
 }
 
 const IN_SERVICE: &str = "in service";
+const NOT_ANSWERING: &str = "not answering";
 
 #[derive(Deserialize)]
 struct InstanceHealth {
@@ -85,12 +89,17 @@ struct Backups {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let info = client.query_cluster().await?;
-    let nodes: Vec<NodeRoom> = client.list(&[]).await?;
-    let instances: Vec<InstanceHealth> = client.list(&[]).await?;
-    let activity = query_activity(&client).await?;
-    let health = client.query_health(None).await?;
-    let findings = sort_findings(&health);
+    let (info, nodes, instances, activity, health, repositories) = tokio::try_join!(
+        client.query_cluster(),
+        client.list::<NodeRoom>(&[]),
+        client.list::<InstanceHealth>(&[]),
+        query_activity(&client),
+        client.query_health(None),
+        client.query_repositories(),
+    )?;
+    let reported = sort_findings(&health);
+    let silent = find_silent_nodes(&nodes, &reported);
+    let findings = Vec::from_iter(silent.iter().chain(reported));
 
     let node_counts = count(nodes.iter().map(NodeRoom::condition));
     let statuses = instances.iter().map(|instance| instance.status.map_or("unknown", status_word));
@@ -98,7 +107,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), Comman
     let room = measure_room(&nodes);
     let last_backups = instances.iter().filter_map(|instance| instance.last_backup);
     let backups = Backups {
-        repositories: client.query_repositories().await?.len(),
+        repositories: repositories.len(),
         instances_with_backup: last_backups.clone().count(),
         oldest: last_backups.min(),
     };
@@ -135,8 +144,23 @@ pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), Comman
     Ok(())
 }
 
+/// The master checks nodes only now and then, so it may not know yet what this query has shown.
+fn find_silent_nodes(nodes: &[NodeRoom], reported: &[&Finding]) -> Vec<Finding> {
+    let is_reported = |name: &str| {
+        reported.iter().any(|finding| finding.object == name && finding.problem.is_error)
+    };
+    let silent = nodes.iter().filter(|node| node.condition() == NOT_ANSWERING);
+    let finding = |node: &NodeRoom| {
+        let text = "it has not reported its resources".to_owned();
+        let fix = "if this lasts, read the log of its daemon".to_owned();
+        let problem = Problem::new(Code::NodeRpc, text, fix);
+        Finding { object: node.name.clone(), problem, since: None, cause: None }
+    };
+    silent.filter(|node| !is_reported(&node.name)).map(finding).collect()
+}
+
 /// Returns one line for each workflow and job that has not ended.
-async fn query_activity(client: &Client) -> Result<Vec<String>, CommandError> {
+async fn query_activity(client: &Client) -> Result<Vec<String>, ClientError> {
     let mut lines = Vec::new();
     for workflow in client.list_workflows().await? {
         if !workflow.status.is_final() {
@@ -149,7 +173,7 @@ async fn query_activity(client: &Client) -> Result<Vec<String>, CommandError> {
     let mut jobs: Vec<JobView> = client.list_matching(Filter::one_of("status", words)).await?;
     jobs.sort_by_key(|job| job.status != JobStatus::Running);
     for JobView { id, status, summary, .. } in jobs {
-        lines.push(format!("job {id}, {}: {}", status.as_str(), summary.join(", ")));
+        lines.push(format!("job {id}, {}: {}", status.as_str(), job_title(summary.into_iter())));
     }
     Ok(lines.iter().map(|line| escape_controls(line)).collect())
 }
@@ -184,7 +208,7 @@ fn measure_room(nodes: &[NodeRoom]) -> Room {
 }
 
 fn describe_room(room: &Room) -> String {
-    let size = |mib| format_size(MiB(mib));
+    let size = |mib| MiB(mib).in_words();
     format!(
         "{} of {} of memory is free\nat most {} of memory and {} of disk on one node",
         size(room.free_memory_mib),
@@ -214,4 +238,25 @@ fn abridge(mut entries: Vec<String>, command: &str) -> String {
     entries.truncate(LISTED_MAX);
     entries.extend((n_more > 0).then(|| format!("and {n_more} more; see `{command}`")));
     entries.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_figures_is_a_problem_once() {
+        let node = |name: &str, mtotal| NodeRoom {
+            name: name.to_owned(),
+            role: DisplayedRole::Regular,
+            vm_capable: true,
+            mtotal,
+            mfree: None,
+            dfree: None,
+        };
+        let nodes = [node("well", Some(MiB(1))), node("silent", None)];
+        let found = find_silent_nodes(&nodes, &[]);
+        assert_eq!(Vec::from_iter(found.iter().map(|finding| &finding.object)), ["silent"]);
+        assert_eq!(find_silent_nodes(&nodes, &[&found[0]]), []);
+    }
 }

@@ -118,7 +118,8 @@ pub async fn follow_submitted(ctx: &mut Context<'_>, end: &JobEnd) -> Result<(),
     // A job that is no longer known has no summary.
     let summaries: Vec<Option<Vec<String>>> =
         ctx.client().await?.list_column(Resource::Job, "summary", &ids).await?;
-    let names = summaries.into_iter().map(|summary| summary.unwrap_or_default().join(", "));
+    let dialect = ctx.dialect;
+    let names = summaries.into_iter().map(|summary| dialect.name_job(summary.unwrap_or_default()));
     let named = names.chain(std::iter::repeat(String::new())).zip(jobs.into_iter().map(Ok));
     finish_batch(ctx, named.collect(), SubmitArgs::default(), true).await
 }
@@ -263,7 +264,7 @@ impl JobBatch {
             // The job may be of any kind. Only a modification has a result of this type.
             let changes = end.output::<InstanceSetParams>().ok().flatten().unwrap_or_default();
             for names in changes.iter().filter_map(ParameterChange::pending_restart) {
-                let names = ctx.dialect.reword_parameters(names);
+                let names = ctx.dialect.name_parameters(names);
                 ctx.print_line(&format!("{name} needs a restart for {names}."))?;
             }
             if ctx.dialect == Dialect::Gantry {

@@ -13,6 +13,6 @@ pub use many::{
     run_quietly, run_with_follow_ups,
 };
 pub use one::{run_job, run_modify, run_one, run_op, run_query};
-pub use plan::change_line;
+pub(crate) use plan::{change_line, plain_change_lines};
 pub use progress::{JobEnd, follow, follow_briefly, is_success, job_error_message};
 pub use status_line::BatchPosition;

@@ -1,5 +1,9 @@
 //! Submits a single job and waits for it, unless `--submit` or `--plan` is given.
 
+use gantry_client::wording::describe_change;
+use gantry_model::ids::JobId;
+use gantry_model::messages::{EventKind, QueryHistory};
+use gantry_model::opcodes::ParameterChange;
 use gantry_model::opcodes::{InstanceSetParams, NewJob, OpRequest, Operation};
 use serde_json::json;
 
@@ -7,8 +11,10 @@ use super::plan::show_plans;
 use super::progress::{JobEnd, follow};
 use super::status_line::BatchPosition;
 use crate::context::Context;
+use crate::dialect::Dialect;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::{OpOptions, SubmitArgs};
+use crate::output::escape::escape_controls;
 
 /// Runs an opcode and returns its result; `None` if it was only submitted, planned or a dry run.
 ///
@@ -105,19 +111,36 @@ pub async fn run_modify(
         return Ok(());
     }
     ctx.print_line(&format!("Modified {object}"))?;
-    for change in changes {
-        match change.pending_restart() {
-            Some(names) => {
-                let names = ctx.dialect.reword_parameters(names);
-                ctx.print_line(&format!("The guest needs a restart for {names}."))?;
-            }
-            None => {
-                let name = ctx.dialect.reword_parameters(&change.name);
-                let value = change.value.to_string();
-                let value = ctx.dialect.reword_value(&value);
-                ctx.print_line(&format!(" - {name:<5} -> {value}"))?;
-            }
+    let lines = match ctx.dialect {
+        Dialect::Gantry => describe_changes_of(ctx, end.job, object).await,
+        Dialect::Ganeti => {
+            let made = changes.iter().filter(|change| change.pending_restart().is_none());
+            made.map(|ParameterChange { name, value }| format!("{name:<5} -> {value}")).collect()
         }
+    };
+    for line in lines {
+        ctx.print_line(&format!(" - {line}"))?;
+    }
+    for names in changes.iter().filter_map(ParameterChange::pending_restart) {
+        let names = ctx.dialect.name_parameters(names);
+        ctx.print_line(&format!("The guest needs a restart for {names}."))?;
     }
     Ok(())
+}
+
+/// How many of an object's latest events are searched for those of a job that has just ended.
+const RECENT_EVENTS: u32 = 50;
+
+/// What the history says that a job has done to `object`, in the words of `--plan`.
+async fn describe_changes_of(ctx: &mut Context<'_>, job: JobId, object: &str) -> Vec<String> {
+    let name = object.rsplit(' ').next().map(str::to_owned);
+    let query = QueryHistory { object: name, limit: RECENT_EVENTS };
+    let history = async { Ok::<_, CommandError>(ctx.client().await?.query_history(&query).await?) };
+    // The job has succeeded, so the command must not fail now.
+    let Ok(history) = history.await else { return vec![format!("see `gantry job show {job}`")] };
+    let changes = history.events.into_iter().flat_map(|event| match event.what {
+        EventKind::Change { author, changes, .. } if author.job == Some(job) => changes,
+        _ => Vec::new(),
+    });
+    changes.flat_map(|change| describe_change(&change)).map(|line| escape_controls(&line)).collect()
 }

@@ -231,14 +231,20 @@ pub(super) async fn follow_unless_ended(
     Err(CommandError::new(CommandErrorKind::Internal, Failure::Bug(text)))
 }
 
-fn print_log_line(ctx: &mut Context<'_>, line: &LogLine) -> Result<(), CommandError> {
-    match (ctx.dialect, line.kind) {
-        (Dialect::Gantry, LogKind::Warning) => ctx.warn(&format!("warning: {}", line.text)),
-        (Dialect::Gantry, _) => ctx.print_message(line.text.trim_start_matches("* ")),
-        (Dialect::Ganeti, _) => {
-            let time = format_log_time(line.at, &(ctx.io.time_zone)());
-            ctx.print_line(&format!("{time} {}", line_text(line)))
-        }
+/// Prints one line of a job's log.
+///
+/// # Errors
+/// [`Failure::Stream`] if it cannot be written.
+pub fn print_log_line(ctx: &mut Context<'_>, line: &LogLine) -> Result<(), CommandError> {
+    let text = line_text(line);
+    if ctx.dialect == Dialect::Ganeti {
+        let time = format_log_time(line.at, &(ctx.io.time_zone)());
+        return ctx.print_line(&format!("{time} {text}"));
+    }
+    match text.strip_prefix(" - WARNING: ") {
+        Some(warning) => ctx.warn(&format!("warning: {warning}")),
+        None if line.kind == LogKind::DelayTest => ctx.print_line(&line.text),
+        None => ctx.print_message(text.trim_start_matches(" - INFO: ").trim_start_matches("* ")),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::{FieldsArgs, HeaderArgs, ListArgs, UnitsArgs};
 use crate::output::cells::{ListStyle, format_query_table, format_record};
 use crate::output::json::table_document;
+use crate::output::table::format_plain_table;
 use crate::output::table::{Column, format_table};
 use crate::parse::filter::RowSelection;
 use crate::spelling::find_nearest;
@@ -190,19 +191,26 @@ pub fn show_fields(
         let fields = fields.collect();
         ctx.set_document(Value::Array(fields));
     } else {
-        let columns = ["Name", "Type", "Title", "Description"].map(Column::left);
-        let rows: Vec<Vec<String>> = answer
-            .fields
-            .iter()
-            .map(|field| {
+        let (headers, separator) = (!args.no_headers, args.separator.as_deref());
+        let lines = if ctx.dialect == Dialect::Gantry {
+            let row = |field: &FieldDef| vec![field.name.clone(), field.doc.clone()];
+            let rows: Vec<_> = answer.fields.iter().map(row).collect();
+            format_plain_table(
+                &["Name", "Description"].map(Column::left),
+                &rows,
+                headers,
+                separator,
+            )
+        } else {
+            let row = |field: &FieldDef| {
                 let kind = kind(field).to_owned();
                 vec![field.name.clone(), kind, field.title.clone(), field.doc.clone()]
-            })
-            .collect();
-        let separator = args.separator.as_deref();
-        for line in format_table(&columns, &rows, !args.no_headers, separator) {
-            ctx.print_line(&line)?;
-        }
+            };
+            let rows: Vec<_> = answer.fields.iter().map(row).collect();
+            let columns = ["Name", "Type", "Title", "Description"].map(Column::left);
+            format_table(&columns, &rows, headers, separator)
+        };
+        lines.iter().try_for_each(|line| ctx.print_line(line))?;
     }
     fail_on_unknown(answer.unknown_fields)
 }

@@ -1,5 +1,6 @@
 //! The names of fields and states in `gantry`'s dialect. The master knows only Ganeti's.
 
+use gantry_client::wording::job_title;
 use gantry_model::query::{
     Cell, DisplayedRole, FieldKind, Filter, FilterValue, InstanceStatus, Resource, Table,
 };
@@ -18,7 +19,7 @@ pub(super) fn default_fields(resource: Resource) -> Option<&'static [&'static st
         }
         Resource::Group => &["name", "nodes", "instances", "allocation"],
         Resource::Network => &["name", "subnet", "gateway", "free_addresses", "tags"],
-        Resource::Job => &["id", "status", "submitted", "summary"],
+        Resource::Job => &["id", "status", "submitted", "task"],
         _ => return None,
     })
 }
@@ -50,7 +51,7 @@ pub fn field_aliases(resource: Resource) -> &'static [(&'static str, &'static st
             &[("nodes", "node_cnt"), ("instances", "pinst_cnt"), ("allocation", "alloc_policy")]
         }
         Resource::Network => &[("subnet", "network"), ("free_addresses", "free_count")],
-        Resource::Job => &[("submitted", "received_ts")],
+        Resource::Job => &[("submitted", "received_ts"), ("task", "summary")],
         _ => &[],
     }
 }
@@ -161,6 +162,18 @@ pub(super) fn to_plain_table(resource: Resource, columns: &[String], table: &mut
                 *text = (*plain).to_owned();
             }
         }
+        let values = table.rows.iter_mut().filter_map(|row| match row.get_mut(index) {
+            Some(Cell::Value(value)) => Some(value),
+            _ => None,
+        });
+        match (resource, columns.get(index).map(String::as_str)) {
+            (Resource::Job, Some("task")) => values.for_each(name_job),
+            (Resource::Instance, Some("addresses" | "networks")) => {
+                let lists = values.filter_map(Value::as_array_mut);
+                lists.for_each(|items| items.retain(|item| !item.is_null()));
+            }
+            _ => {}
+        }
         if field.name.ends_with("_ts") {
             field.kind = FieldKind::Timestamp;
             table.rows.iter_mut().filter_map(|row| row.get_mut(index)).for_each(join_time);
@@ -170,6 +183,11 @@ pub(super) fn to_plain_table(resource: Resource, columns: &[String], table: &mut
         }
         field.title.clone_from(&field.name);
     }
+}
+
+fn name_job(summaries: &mut Value) {
+    let each = summaries.as_array().into_iter().flatten().filter_map(Value::as_str);
+    *summaries = job_title(each.map(str::to_owned)).into();
 }
 
 /// Ganeti has the times of a job as pairs of seconds and microseconds.

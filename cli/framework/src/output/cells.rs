@@ -64,7 +64,8 @@ pub fn format_query_table(table: &Table, style: &ListStyle) -> Vec<String> {
 #[must_use]
 pub fn format_record(fields: &[FieldDef], row: &[Cell], style: &ListStyle) -> Vec<String> {
     let line = |(field, cell): (&FieldDef, &Cell)| {
-        vec![format!("{}:", field.name.replace('_', " ")), cell_text(cell, field, style).into()]
+        let label = if field.name == "ctime" { "created" } else { &field.name };
+        vec![format!("{}:", label.replace('_', " ")), cell_text(cell, field, style).into()]
     };
     let lines: Vec<Vec<String>> = fields.iter().zip(row).map(line).collect();
     format_table(&[Column::left(""), Column::left("")], &lines, false, None)
@@ -100,7 +101,7 @@ fn cell_text<'a>(cell: &'a Cell, field: &FieldDef, style: &ListStyle) -> Cow<'a,
 
 fn plain_value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
     let size = |mib: &Value| match (mib.as_u64(), style.unit) {
-        (Some(mib), Unit::H) => plain::format_size(MiB(mib)),
+        (Some(mib), Unit::H) => MiB(mib).in_words(),
         (Some(mib), unit) => format_size(MiB(mib), unit),
         (None, _) => plain::format_value(mib),
     };

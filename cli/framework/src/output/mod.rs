@@ -4,6 +4,7 @@
 
 pub mod cells;
 pub mod escape;
+pub mod facts;
 pub mod info;
 pub mod json;
 pub mod plain;

@@ -1,22 +1,9 @@
 //! Formats values for people, in `gantry`'s dialect: with words and units, and nothing of Python.
 
-use gantry_model::units::MiB;
 use serde_json::Value;
 
 /// What stands for a value that is missing or empty.
 pub const NOTHING: &str = "-";
-
-/// Formats a size with its unit, such as `512 MiB`, `4 GiB` or `1.5 TiB`.
-#[must_use]
-pub fn format_size(size: MiB) -> String {
-    let (number, unit) = match size.0 {
-        ..1024 => return format!("{} MiB", size.0),
-        1024..1_048_576 => (size.0 as f64 / 1024.0, "GiB"),
-        _ => (size.0 as f64 / 1_048_576.0, "TiB"),
-    };
-    let digits = format!("{number:.1}");
-    format!("{} {unit}", digits.strip_suffix(".0").unwrap_or(&digits))
-}
 
 /// Formats any value on one line. A list is joined by commas, without its missing items.
 #[must_use]
@@ -70,12 +57,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn sizes_have_a_unit_and_no_needless_digit() {
-        let sizes = [0, 1023, 4096, 1536, 3 << 19].map(|mib| format_size(MiB(mib)));
-        assert_eq!(sizes, ["0 MiB", "1023 MiB", "4 GiB", "1.5 GiB", "1.5 TiB"]);
-    }
 
     #[test]
     fn no_value_looks_like_python() {

@@ -1,7 +1,7 @@
 //! Shows the findings of `gantry cluster verify`, with the requests that fix them.
 
 use gantry_api as api;
-use gantry_client::command_names::with_gantry_names;
+use gantry_client::wording::with_gantry_names;
 use gantry_model::verify::{Code, Finding, ObjectType, Problem, Remedy};
 
 use crate::call::Call;

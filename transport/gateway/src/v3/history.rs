@@ -1,6 +1,7 @@
 //! Shows the latest changes of the cluster or of an instance.
 
 use gantry_api as api;
+use gantry_client::wording::opcode_title;
 use gantry_model::jobs::plan::ChangedObject;
 use gantry_model::messages::{Event, EventKind, QueryHistory};
 use gantry_model::transitions::TransitionCause;
@@ -12,7 +13,7 @@ use crate::response::{ApiError, ApiResult};
 use crate::tables::query_subjects_by_name;
 use crate::v3::content::{Json, JsonList};
 use crate::v3::events::undo;
-use crate::v3::{titles, views};
+use crate::v3::views;
 
 pub(crate) async fn of_cluster(call: Call) -> ApiResult<JsonList<api::HistoryEntry>> {
     let query = QueryHistory { object: None, limit: call.limit()? as u32 };
@@ -63,7 +64,7 @@ fn to_entry(Event { at, what }: Event) -> Option<api::HistoryEntry> {
         EventKind::Change { author, changes, .. } => Some(api::HistoryEntry {
             time,
             title: match author.job {
-                Some(_) => titles::of_opcode(&author.summary),
+                Some(_) => opcode_title(&author.summary),
                 None => "Change without a job".to_owned(),
             },
             job: author.job.map(|job| job.0),

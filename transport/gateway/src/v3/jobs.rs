@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gantry_api as api;
+use gantry_client::wording::job_title;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
 use gantry_model::messages::{Event, EventKind};
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 
 use super::content::Json;
 use super::events::{KEEP_ALIVE, format_frame};
-use super::{titles, views};
+use super::views;
 use crate::auth::rights::Right;
 use crate::auth::{Caller, RECHECK_INTERVAL};
 use crate::call::Call;
@@ -106,7 +107,7 @@ fn page_item(row: &Value) -> Option<api::JobItem> {
     Some(api::JobItem {
         id: row["id"].as_u64()?,
         status: serde_json::from_value(row["status"].clone()).ok()?,
-        title: titles::of_job(items(&row["summary"]).iter().map(text)),
+        title: job_title(items(&row["summary"]).iter().map(text)),
         summary: Vec::from_iter(items(&row["summary"]).iter().map(text)).join(","),
         user: row["user"].as_str().map(str::to_owned),
         received: time("received_ts")?,

@@ -26,7 +26,6 @@ pub(crate) mod projects;
 pub(crate) mod repositories;
 pub(crate) mod session;
 pub(crate) mod snapshots;
-pub(crate) mod titles;
 pub(crate) mod usage;
 pub(crate) mod users;
 pub(crate) mod views;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_client::View;
-use gantry_client::command_names::with_gantry_names;
 use gantry_client::views::NodeView;
+use gantry_client::wording::with_gantry_names;
 use gantry_model::opcodes::{
     EvacuationMode, NodeEvacuate, NodeQueryStorage, NodeRemove, NodeSetParams,
 };

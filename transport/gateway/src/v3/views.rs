@@ -1,7 +1,8 @@
 //! Converts the cluster's types to those of the API.
 
 use gantry_api as api;
-use gantry_client::command_names::with_gantry_names;
+use gantry_client::wording::with_gantry_names;
+use gantry_client::wording::{describe_change, job_title, opcode_title};
 use gantry_model::config::CaptureMode;
 use gantry_model::jobs::locks::LockMode;
 use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
@@ -13,7 +14,6 @@ use gantry_model::units::Timestamp;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::titles;
 use crate::auth::rights::Right;
 use crate::response::error_code;
 use crate::tables::text;
@@ -60,7 +60,7 @@ pub(super) fn job(record: &JobRecord) -> api::Job {
     let item = api::JobItem {
         id: record.id.0,
         status: job_status(record.status()),
-        title: titles::of_job(record.ops.iter().map(|op| op.input.op.summary())),
+        title: job_title(record.ops.iter().map(|op| op.input.op.summary())),
         summary: record.summary(),
         user: record.origin().user().map(str::to_owned),
         received: time(record.received),
@@ -96,10 +96,10 @@ fn op(record: &OpRecord) -> api::Op {
     });
     let error = record.fault.as_ref().map(|fault| api::Failure {
         code: error_code(fault).to_owned(),
-        detail: with_gantry_names(&fault.one_line()),
+        detail: with_gantry_names(&fault.in_plain_words().one_line()),
     });
     api::Op {
-        title: titles::of_opcode(&record.input.op.summary()),
+        title: opcode_title(&record.input.op.summary()),
         summary: record.input.op.summary(),
         status: job_status(record.status),
         input: object(record.input.input_fields()),
@@ -128,13 +128,13 @@ fn planned_op(plan: OpPlan) -> api::PlannedOp {
     let stages = plan.locks.into_iter().map(|stage| stage.into_iter().map(planned_lock).collect());
     let submitted = plan.submits.iter().flat_map(|job| &job.ops);
     api::PlannedOp {
-        title: titles::of_opcode(&plan.summary),
+        title: opcode_title(&plan.summary),
         summary: plan.summary,
         locks: stages.collect(),
         nodes: plan.nodes,
         steps: plan.steps.into_iter().map(planned_step).collect(),
         changes: plan.changes.into_iter().map(change).collect(),
-        submits: submitted.map(|request| titles::of_opcode(&request.op.summary())).collect(),
+        submits: submitted.map(|request| opcode_title(&request.op.summary())).collect(),
         notes: plan.notes,
     }
 }
@@ -153,8 +153,9 @@ fn planned_step(step: PlannedStep) -> api::PlannedStep {
 }
 
 pub(super) fn change(planned: PlannedChange) -> api::Change {
+    let texts = describe_change(&planned);
     let PlannedChange { object, field, before, after } = planned;
-    api::Change { object: object.to_string(), field, before, after }
+    api::Change { object: object.to_string(), field, before, after, texts }
 }
 
 fn share_done(progress: &Progress) -> Option<f64> {

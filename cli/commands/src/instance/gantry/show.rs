@@ -1,11 +1,10 @@
 //! The `gantry instance show` command.
 
+use gantry_client::wording::describe_pending_change;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::listing::vocabulary::status_word;
-use gantry_framework::output::escape::escape_controls;
-use gantry_framework::output::plain::format_size;
-use gantry_framework::output::table::{Column, format_table};
+use gantry_framework::output::facts::{Fact, fact, print_facts};
 use gantry_framework::output::time::format_time;
 use gantry_model::messages::{DiskDetails, InstanceDetails, NicDetails, os_label};
 use gantry_model::params::ParamRef;
@@ -29,9 +28,6 @@ pub(crate) struct Args {
     info: info::Args,
 }
 
-/// A label and its text.
-type Fact = (String, String);
-
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { full, info } = args;
     if info.names.is_empty() != info.all {
@@ -50,20 +46,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         facts.extend(describe_hardware(instance));
         facts.extend(addresses.map(|addresses| fact("Guest reports", addresses)));
         facts.extend(describe_care(ctx, instance));
-        if index > 0 {
-            ctx.print_line("")?;
-        }
-        let row = |(label, text): &Fact| vec![format!("{label}:"), escape_controls(text)];
-        let rows: Vec<Vec<String>> = facts.iter().map(row).collect();
-        for line in format_table(&[Column::left(""), Column::left("")], &rows, false, None) {
-            ctx.print_line(&line)?;
-        }
+        print_facts(ctx, index, &facts)?;
     }
     Ok(())
-}
-
-fn fact(label: &str, text: impl ToString) -> Fact {
-    (label.to_owned(), text.to_string())
 }
 
 fn describe_state(ctx: &Context<'_>, instance: &InstanceDetails) -> Vec<Fact> {
@@ -75,11 +60,8 @@ fn describe_state(ctx: &Context<'_>, instance: &InstanceDetails) -> Vec<Fact> {
     let problems = instance.disks.iter().filter_map(|disk| disk.problem.as_ref());
     let problems = observed.fault.iter().chain(problems);
     facts.extend(problems.map(|problem| fact("Problem", ctx.dialect.reword(problem))));
-    if !observed.pending_changes.is_empty() {
-        let names: Vec<&str> =
-            observed.pending_changes.iter().map(|change| change.name.as_str()).collect();
-        facts.push(fact("Needs a restart", ctx.dialect.reword_parameters(&names.join(", "))));
-    }
+    let pending = observed.pending_changes.iter().map(describe_pending_change);
+    facts.extend(pending.map(|text| fact("After a restart", text)));
     facts.push(fact("Node", &instance.primary.name));
     facts.extend(instance.secondary.iter().map(|node| fact("Secondary node", &node.name)));
     facts.extend(os_label(&instance.os, &instance.osparams).map(|os| fact("OS", os)));
@@ -90,7 +72,7 @@ fn describe_hardware(instance: &InstanceDetails) -> Vec<Fact> {
     let mut facts = vec![
         fact("Hypervisor", instance.hypervisor.as_str()),
         fact("CPUs", instance.beparams.vcpus),
-        fact("Memory", format_size(MiB(instance.beparams.maxmem.into()))),
+        fact("Memory", MiB(instance.beparams.maxmem.into()).in_words()),
     ];
     for (name, value) in instance.hvparams.iter() {
         let label = match name {
@@ -117,7 +99,7 @@ fn describe_hardware(instance: &InstanceDetails) -> Vec<Fact> {
 
 fn describe_disk(instance: &InstanceDetails, disk: &DiskDetails) -> String {
     let name = disk.request.name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
-    format!("{} on {}{name}", format_size(disk.request.size), instance.disk_template)
+    format!("{} on {}{name}", disk.request.size.in_words(), instance.disk_template)
 }
 
 fn describe_nic(nic: &NicDetails) -> String {
@@ -138,7 +120,7 @@ fn describe_care(ctx: &Context<'_>, instance: &InstanceDetails) -> Vec<Fact> {
     let snapshots: Vec<&str> =
         instance.snapshots.iter().map(|snapshot| snapshot.name.as_str()).collect();
     let last_backup = instance.observed.last_backup.map(|at| format_time(at, &zone));
-    let mut facts = vec![
+    vec![
         fact("Snapshots", snapshots.join(", ")),
         fact("Last backup", last_backup.as_deref().unwrap_or("never")),
         fact("Project", settings.project.as_ref().map_or("", |project| project.as_str())),
@@ -146,7 +128,5 @@ fn describe_care(ctx: &Context<'_>, instance: &InstanceDetails) -> Vec<Fact> {
         fact("Protected", if settings.protected { "yes" } else { "" }),
         fact("Notes", &settings.notes),
         fact("Created", format_time(instance.ctime, &zone)),
-    ];
-    facts.retain(|(_, text)| !text.is_empty());
-    facts
+    ]
 }

@@ -1,7 +1,6 @@
 import { action } from "../../actions/action";
 import { InPlace } from "../../actions/in-place";
 import type { Instance } from "../../api/types";
-import { fieldName, valueText } from "../../components/changes";
 import { Copyable } from "../../components/copy";
 import { Facts } from "../../components/layout";
 import { Tags } from "../../components/status";
@@ -74,15 +73,9 @@ export function PendingChanges({ instance }: { instance: Instance }) {
       <b>Pending changes.</b> They take effect when you reboot the instance here, not from inside
       the guest.
       <ul className="steps">
-        {instance.pending_changes.map(({ name, running, configured }) => {
-          const path = name.split("/");
-          return (
-            <li key={name}>
-              {capitalize(fieldName(path))} from {valueText(path, running)} to{" "}
-              {valueText(path, configured)}
-            </li>
-          );
-        })}
+        {instance.pending_changes.map(({ name, text }) => (
+          <li key={name}>{capitalize(text)}</li>
+        ))}
       </ul>
     </div>
   );

@@ -1,8 +1,10 @@
 //! Shows one instance.
 
 use gantry_api as api;
-use gantry_client::command_names::with_gantry_names;
+use gantry_client::wording::describe_pending_change;
+use gantry_client::wording::with_gantry_names;
 use gantry_model::config::DiskTemplate;
+use gantry_model::config::InstanceSettings;
 use gantry_model::config::running::PendingChange;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::{BackendParams, ParamKind, ParamSpec, ParameterSet as _};
@@ -31,9 +33,9 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Instance>> {
         CdMedium::NoDrive | CdMedium::Empty => None,
         CdMedium::Stored(name) | CdMedium::Location(name) => Some(name.to_owned()),
     };
-    let mut settings = details.settings.rows();
-    settings.retain(|name, _| !["project", "notes", "protected"].contains(name));
-    let pending = details.observed.pending_changes.iter().cloned();
+    let all_settings = describe_settings(&details.settings);
+    let settings = all_settings.iter().filter(|setting| !setting.is_default);
+    let settings = settings.map(|setting| (setting.name.clone(), setting.value.clone())).collect();
     let instance = api::Instance {
         disks: disk_items(&details),
         interfaces: interface_items(&details),
@@ -43,16 +45,11 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Instance>> {
         disk_template: details.disk_template.to_string(),
         has_local_disks: is_local(details.disk_template),
         cdrom,
-        pending_changes: pending
-            .map(|PendingChange { name, running, configured }| api::PendingChange {
-                name,
-                running,
-                configured,
-            })
-            .collect(),
+        pending_changes: details.observed.pending_changes.iter().map(pending_change).collect(),
         notes: details.settings.notes,
         protected: details.settings.protected,
-        settings: settings.into_iter().map(|(name, text)| (name.to_owned(), text)).collect(),
+        settings,
+        all_settings,
         hypervisor_parameters: parameters(
             details.hypervisor.specs(),
             &details.hvparams,
@@ -71,6 +68,26 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Instance>> {
     };
     let version = format!("{}.{}.", instance.item.uuid, details.serial);
     Ok(Json::with_etag_prefix(&call, &version, &instance))
+}
+
+fn pending_change(change: &PendingChange) -> api::PendingChange {
+    let PendingChange { name, running, configured } = change.clone();
+    api::PendingChange { name, running, configured, text: describe_pending_change(change) }
+}
+
+/// Leaves out the settings that are fields of [`api::Instance`].
+fn describe_settings(settings: &InstanceSettings) -> Vec<api::Parameter> {
+    let changed = settings.rows();
+    let rows = settings.all_rows().into_iter();
+    rows.filter(|(name, _)| !["project", "notes", "protected"].contains(name))
+        .map(|(name, value)| api::Parameter {
+            name: name.to_owned(),
+            value,
+            is_default: !changed.contains_key(name),
+            description: format!("{}.", InstanceSettings::describe(name)),
+            choices: Vec::new(),
+        })
+        .collect()
 }
 
 /// Parses the UUID and the serial number in an instance's ETag.

@@ -56,7 +56,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("INSTANCE_MULTI_ALLOC", "Create several instances"),
     ("INSTANCE_ORDER_WAIT", "Wait for the start order"),
     ("INSTANCE_QUERY_DATA", "Show instances"),
-    ("INSTANCE_REBOOT", "Reboot instance"),
+    ("INSTANCE_REBOOT", "Restart instance"),
     ("INSTANCE_RECREATE_DISKS", "Recreate the disks of"),
     ("INSTANCE_REINSTALL", "Reinstall instance"),
     ("INSTANCE_RELOCATE", "Relocate instance"),
@@ -113,7 +113,8 @@ const PHRASES: &[(&str, &str)] = &[
 
 /// Turns `INSTANCE_STARTUP(web1)` into `Start instance web1`. An opcode of a newer master stays as
 /// it is.
-pub(super) fn of_opcode(summary: &str) -> String {
+#[must_use]
+pub fn opcode_title(summary: &str) -> String {
     let (name, object) = summary.trim_end_matches(')').split_once('(').unwrap_or((summary, ""));
     match PHRASES.iter().find(|(known, _)| *known == name) {
         Some((_, phrase)) => format!("{phrase} {object}").trim_end().to_owned(),
@@ -121,8 +122,9 @@ pub(super) fn of_opcode(summary: &str) -> String {
     }
 }
 
-pub(super) fn of_job(mut summaries: impl Iterator<Item = String>) -> String {
-    let first = Vec::from_iter(summaries.by_ref().take(3).map(|summary| of_opcode(&summary)));
+/// Names the first opcodes of a job, and counts the others.
+pub fn job_title(mut summaries: impl Iterator<Item = String>) -> String {
+    let first = Vec::from_iter(summaries.by_ref().take(3).map(|summary| opcode_title(&summary)));
     match summaries.count() {
         0 => first.join("; "),
         n_others => format!("{}; and {n_others} more", first.join("; ")),
@@ -135,7 +137,7 @@ mod tests {
     fn each_opcode_has_a_phrase() {
         for (op_id, _) in gantry_model::opcodes::OpCode::ALL {
             let summary = op_id.trim_start_matches("OP_");
-            assert_ne!(super::of_opcode(summary), summary);
+            assert_ne!(super::opcode_title(summary), summary);
         }
     }
 }
