@@ -52,7 +52,7 @@ fn no_list_and_no_details_look_like_python() {
     let lists = "instance node group network job storage project user image repository";
     let lists = lists.split(' ').map(|noun| format!("{noun} list -o all"));
     let details = "cluster show,node show,group show,network show,instance show web --full,\
-                   project show shop,user show ann,job show 1";
+                   project show shop,user show ann,job show 1,job show 1 --full,node show --full";
     for line in lists.chain(details.split(',').map(str::to_owned)) {
         let output = run(&cluster, &line);
         for word in ["None", "True", "False", "['", "{'", "ADMIN_"] {
@@ -110,7 +110,7 @@ fn status_counts_everything_and_names_the_fix_in_its_own_dialect() {
         "Nodes 2 in service",
         "Instances 1 failed, 1 stopped",
         "Backups none; `gantry repository create`",
-        ": TEST_DELAY",
+        ": Wait 600",
         "`gantry instance start web`",
     ] {
         assert!(status.contains(part), "{part} is not in:\n{status}");
@@ -150,4 +150,86 @@ fn migrate_never_stops_a_guest() {
     }
     let places = run(&cluster, "list --no-headers -o node,status");
     assert_eq!(places, ["node1.t unexpectedly running"; 2].join("\n"));
+}
+
+#[test]
+fn migrate_never_stops_a_guest_that_an_earlier_job_starts() {
+    let cluster = Cluster::with_nodes(2);
+    create(&cluster, "local", "--storage fake -o noop --no-start");
+    let pause = r#"filter create --action PAUSE --predicates [["jobid",[">","id","watermark"]]]"#;
+    let filter = run(&cluster, pause);
+    run(&cluster, "start local --submit");
+    run(&cluster, "migrate local node2 --submit");
+    run(&cluster, &format!("filter delete {filter} --yes"));
+    let ends = eventually("both jobs have ended", || {
+        let unfinished = run(&cluster, "job list --no-headers --pending --running");
+        unfinished.is_empty().then(|| run(&cluster, "job list --no-headers --error -o task"))
+    });
+    assert_eq!(ends, "Move instance local");
+    assert_eq!(run(&cluster, "list --no-headers -o node,status"), "node1.t running");
+}
+
+#[test]
+fn a_plan_its_change_and_the_history_have_the_same_words() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web", "--storage fake -o noop --no-start");
+    let change = "instance set web --memory 128M --add-disk 8M";
+    for line in [&format!("{change} --plan"), change, "history web"] {
+        let output = run(&cluster, line);
+        for words in ["memory from 64 MiB to 128 MiB", "disk 1 (8 MiB) is added"] {
+            assert!(output.contains(words), "{line} does not say {words}:\n{output}");
+        }
+        assert!(!output.contains("INSTANCE_") && !output.contains("gnt"), "{output}");
+    }
+}
+
+#[test]
+fn a_failed_job_is_listed_and_shown_in_plain_words() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web", "--storage fake -o noop --no-start");
+    let reason = "the memory is 500 GiB, but must be from ";
+    let refused = try_run(&cluster, "set web --memory 500G");
+    assert!(refused.failure(1).starts_with(&format!("error: {reason}")), "{refused}");
+    let listed = run(&cluster, "job list --error --no-headers -o id,task");
+    let (job, task) = listed.split_once(' ').expect("two columns");
+    assert_eq!(task, "Change instance web");
+    assert!(run(&cluster, &format!("job show {job}")).contains(&format!("Error: {reason}")));
+}
+
+#[test]
+fn several_instances_are_deleted_only_if_all_exist() {
+    let cluster = Cluster::with_nodes(1);
+    for name in ["a", "b", "c"] {
+        create(&cluster, name, "--storage fake -o noop --no-start");
+    }
+    try_run(&cluster, "delete a d --yes").failure(1);
+    run(&cluster, "delete a c --yes");
+    assert_eq!(run(&cluster, "list --no-headers -o name"), "b");
+}
+
+#[test]
+fn balance_moves_running_guests_only_after_a_yes() {
+    let cluster = Cluster::with_nodes(2).share_fake_backends();
+    for name in ["a", "b", "c", "d"] {
+        create(&cluster, name, "--storage sharedfile --no-install");
+        run(&cluster, &format!("start {name}"));
+    }
+    let moved = || run(&cluster, "list --no-headers -o status --node node2");
+    assert!(run(&cluster, "cluster balance --plan").contains(" node1.t node2.t"));
+    try_run(&cluster, "cluster balance").failure(1);
+    assert_eq!(moved(), "");
+    run(&cluster, "cluster balance --yes");
+    assert_eq!(moved(), "running\nrunning");
+}
+
+#[test]
+fn a_node_and_a_snapshot_are_shown_by_what_matters() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web", "--storage file --no-install --no-start");
+    let node = run(&cluster, "node show node1");
+    assert!(node.contains("Status: in service") && node.contains("Instances: web"), "{node}");
+    run(&cluster, "snapshot create web old");
+    assert!(run(&cluster, "snapshot show web old").contains("Guest: was stopped"));
+    let unknown = try_run(&cluster, "snapshot show web new");
+    assert!(unknown.failure(1).contains("`gantry snapshot list web`"), "{unknown}");
 }

@@ -451,11 +451,34 @@ pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, EarlyExit>
     let fast_path = fast_path.and_then(|command| command.try_get_matches_from(argv()).ok());
     let matches = fast_path.map_or_else(parse_fully, Ok)?;
     let to_exit = |error| to_early_exit(called, &build_command(program), args, &error, io);
+    // Ganeti has no --plan, and takes --dry-run for a value.
+    check_flag_is_no_value(innermost_matches(&matches), "plan", "--plan", args).map_err(to_exit)?;
     let globals = GlobalArgs::from_arg_matches(&matches).map_err(to_exit)?;
     let command = command_from_matches(program, &matches).map_err(to_exit)?;
     let verb = last_subcommand_name(&matches);
     let name = (command.noun(), verb);
     Ok(Invocation { globals, name, command, shown_row: None, typed_names: Vec::new() })
+}
+
+/// The arguments of the command itself, below its noun.
+pub(crate) fn innermost_matches(matches: &ArgMatches) -> &ArgMatches {
+    matches.subcommand().map_or(matches, |(_, inner)| innermost_matches(inner))
+}
+
+/// A value may begin with a hyphen. So with an empty variable, `--reason $WHY --plan` would do what
+/// it should only show.
+pub(crate) fn check_flag_is_no_value(
+    given: &ArgMatches,
+    id: &str,
+    flag: &str,
+    arguments: &[OsString],
+) -> Result<(), clap::Error> {
+    let is_unset = matches!(given.try_get_one::<bool>(id), Ok(Some(false)));
+    if is_unset && arguments.iter().take_while(|word| *word != "--").any(|word| word == flag) {
+        let text = format!("the option before {flag} needs a value\n");
+        return Err(clap::Error::raw(clap::error::ErrorKind::InvalidValue, text));
+    }
+    Ok(())
 }
 
 /// Inserts the default options from a variable such as `GNT_NODE_LIST` after `list`, as in Ganeti.

@@ -35,7 +35,7 @@ pub use completions::format_completions;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 pub use getopt::rewrite_short_options;
-pub use hbal::propose_moves;
+pub use hbal::{BalanceArgs, balance_cluster, propose_moves};
 pub use http::get as http_get;
 pub use local_cluster::wait_for_node_reports;
 

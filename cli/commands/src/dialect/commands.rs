@@ -3,8 +3,9 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
-use crate::instance::gantry::{create, list, migrate, set, show, stop};
+use crate::instance::gantry::{create, delete, list, migrate, set, show, show_snapshot, stop};
 use crate::top::status;
+use crate::{job, node};
 
 /// Each is named by its noun and verb, and takes the place of a shared command with that name.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -22,6 +23,16 @@ pub(crate) enum GantryOnlyCommand {
     Stop(stop::Args),
     #[command(name = "instance migrate")]
     Migrate(migrate::Args),
+    #[command(name = "instance delete")]
+    Delete(delete::Args),
+    #[command(name = "snapshot show")]
+    ShowSnapshot(show_snapshot::Args),
+    #[command(name = "node show")]
+    ShowNode(node::show::Args),
+    #[command(name = "job show")]
+    ShowJob(job::show::Args),
+    #[command(name = "cluster balance")]
+    Balance(gantry_htools::BalanceArgs),
 }
 
 impl GantryOnlyCommand {
@@ -34,10 +45,21 @@ impl GantryOnlyCommand {
             Self::Set(args) => set::run(ctx, *args).await,
             Self::Stop(args) => stop::run(ctx, args).await,
             Self::Migrate(args) => migrate::run(ctx, args).await,
+            Self::Delete(args) => delete::run(ctx, args).await,
+            Self::ShowSnapshot(args) => show_snapshot::run(ctx, args).await,
+            Self::ShowNode(args) => node::show::run(ctx, args).await,
+            Self::ShowJob(args) => job::show::run(ctx, args).await,
+            Self::Balance(args) => gantry_htools::balance_cluster(ctx, args).await,
         }
     }
 
     pub(crate) fn noun(&self) -> &'static str {
-        if matches!(self, Self::Status(_)) { "status" } else { "instance" }
+        match self {
+            Self::Status(_) => "status",
+            Self::ShowNode(_) => "node",
+            Self::ShowJob(_) => "job",
+            Self::Balance(_) => "cluster",
+            _ => "instance",
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command, FromArgMatches as _};
+use gantry_framework::dialect::Dialect;
 use gantry_framework::io::Io;
 use gantry_framework::options::GlobalArgs;
 use gantry_framework::program::{GANTRY, Program};
@@ -20,6 +21,7 @@ use crate::app::{
     EarlyExit, GantryCommand, HELP_COLUMNS, Invocation, allow_hyphen_values, build_command,
     build_noun_command, expand_tool_args, name_invalid_utf8_args,
 };
+use crate::app::{check_flag_is_no_value, innermost_matches};
 
 /// Parses the command line. The first argument is the program's name.
 pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, EarlyExit> {
@@ -78,11 +80,10 @@ fn parse_arguments(leaf: &Leaf<'_>, arguments: &[OsString]) -> Result<Invocation
         }
         Kind::Shared | Kind::RowOfList { .. } => GantryCommand::from_arg_matches(&matches)?,
     };
-    let mut given = &matches;
-    while let Some((_, inner)) = given.subcommand() {
-        given = inner;
+    let given = innermost_matches(&matches);
+    for (id, option) in [("plan", "--plan"), ("dry_run", "--dry-run")] {
+        check_flag_is_no_value(given, id, option, arguments)?;
     }
-    check_plan_is_no_value(given, arguments)?;
     let verb = leaf.ganeti_path[leaf.ganeti_path.len() - 1].to_owned();
     let text_of = |id| given.try_get_one::<String>(id).ok().flatten().cloned();
     let mut globals = GlobalArgs::from_arg_matches(&matches)?;
@@ -95,20 +96,6 @@ fn parse_arguments(leaf: &Leaf<'_>, arguments: &[OsString]) -> Result<Invocation
         shown_row: text_of(ROW),
         typed_names: list_typed_names(&definition, given),
     })
-}
-
-/// A value may begin with a hyphen. So with an empty variable, `--reason $WHY --plan` would do what
-/// it should only show.
-fn check_plan_is_no_value(given: &ArgMatches, arguments: &[OsString]) -> Result<(), clap::Error> {
-    for (id, option) in [("plan", "--plan"), ("dry_run", "--dry-run")] {
-        let is_unset = matches!(given.try_get_one::<bool>(id), Ok(Some(false)));
-        if is_unset && arguments.iter().take_while(|word| *word != "--").any(|word| word == option)
-        {
-            let text = format!("the option before {option} needs a value\n");
-            return Err(clap::Error::raw(ErrorKind::InvalidValue, text));
-        }
-    }
-    Ok(())
 }
 
 /// The names of objects on the command line, by the value names of their arguments.
@@ -150,6 +137,7 @@ fn explain_arguments(
         return EarlyExit::Help(text(io.stdout_is_terminal && io.var("NO_COLOR").is_none()));
     }
     let text = name_invalid_utf8_args(&text(io.stderr_is_coloured()), &argv);
+    let text = Dialect::Gantry.reword(&text);
     // Examples say more than the line of usage, or the advice to try --help.
     let paragraphs = text.trim_end().split("\n\n");
     let is_kept = |text: &&str| !text.contains("Usage:") && !text.starts_with("For more");

@@ -34,12 +34,15 @@ const VERB_SYNONYMS: &[(&str, &[&str])] = &[
     ("add-tags", &["tag"]),
     ("remove-tags", &["untag"]),
     ("verify", &["check", "health"]),
+    ("balance", &["rebalance"]),
 ];
 
 /// Words that stand for a command under another noun.
 const SHORTCUTS: &[(&str, &str)] = &[
     ("exec", "ssh"),
     ("shell", "ssh"),
+    ("balance", "cluster balance"),
+    ("rebalance", "cluster balance"),
     ("init", "cluster init"),
     ("verify", "cluster verify"),
     ("version", "--version"),
@@ -61,14 +64,13 @@ const SHORTCUTS: &[(&str, &str)] = &[
     ("instance snapshot delete", "snapshot delete"),
     ("instance snapshot list", "snapshot list"),
     ("instance snapshot restore", "snapshot restore"),
-    ("snapshot show", "snapshot list"),
     ("storage show", "storage list"),
     ("storage status", "storage list"),
 ];
 
 /// Guesses whose arguments would not fit the command that does it, each with that command.
 const ADVICE: &[(&[&str], &str)] = &[
-    (&["balance", "rebalance"], "`gantry placement hbal -L` proposes moves, and -X makes them"),
+    (&["balance", "rebalance"], "run `gantry cluster balance`"),
     (
         &["resize", "grow", "disk", "volume"],
         "`gantry instance set web1 --add-disk 50G` adds a disk, and \

@@ -20,10 +20,10 @@ use gantry_model::units::Millis;
 pub(crate) struct Args {
     /// Instance name
     #[arg(value_name = "INSTANCE")]
-    instance_name: InstanceName,
+    pub(super) instance_name: InstanceName,
     /// Do not ask for confirmation
     #[arg(short, long)]
-    force: bool,
+    pub(super) force: bool,
     /// Time for the guest to shut down
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
     shutdown_timeout: Millis,
@@ -31,12 +31,23 @@ pub(crate) struct Args {
     #[arg(long)]
     ignore_failures: bool,
     #[command(flatten)]
-    job: JobArgs,
+    pub(super) job: JobArgs,
+}
+
+impl Args {
+    pub(super) fn to_opcode(&self, instance_name: InstanceName) -> InstanceRemove {
+        InstanceRemove {
+            instance_name,
+            shutdown_timeout: self.shutdown_timeout.into(),
+            ignore_failures: self.ignore_failures,
+            serial: None,
+        }
+    }
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let mut resolved = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
-    let name = resolved.pop().unwrap_or(args.instance_name);
+    let name = resolved.pop().unwrap_or_else(|| args.instance_name.clone());
     if !args.force && args.job.takes_effect() {
         let question = format!(
             "This will remove the disks of instance {name} and all the data on them.\nContinue?"
@@ -46,13 +57,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             return Err(declined.hint("use --force to skip the question"));
         }
     }
-    let op = InstanceRemove {
-        instance_name: name,
-        shutdown_timeout: args.shutdown_timeout.into(),
-        ignore_failures: args.ignore_failures,
-        serial: None,
-    };
-    let request = ctx.request(op, &args.job.op_options());
+    let request = ctx.request(args.to_opcode(name), &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

@@ -25,7 +25,7 @@ use super::{is_unknown, parse_job_id};
 pub(crate) struct Args {
     /// Job numbers
     #[arg(value_name = "JOB", required = true, value_parser = parse_job_id)]
-    jobs: Vec<JobId>,
+    pub(super) jobs: Vec<JobId>,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -8,6 +8,7 @@ mod info;
 mod list;
 mod list_fields;
 mod selection;
+pub(crate) mod show;
 mod wait;
 mod watch;
 

@@ -50,11 +50,11 @@ impl View for NodeDetails {
 pub(crate) struct Args {
     /// Nodes to show; the default is all
     #[arg(value_name = "NODE")]
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     #[command(flatten)]
     roman: RomanArgs,
     #[command(flatten)]
-    at: AtArgs,
+    pub(super) at: AtArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -21,6 +21,7 @@ mod powercycle;
 mod remove;
 mod repair_storage;
 mod restricted_command;
+pub(crate) mod show;
 mod ssh_join;
 mod tags;
 mod volumes;

@@ -30,8 +30,8 @@ fn no_command_of_ganetis_dialect_is_lost() {
     let n_leaves = |root: &clap::Command| {
         all_commands(root).iter().filter(|(_, command)| !command.has_subcommands()).count()
     };
-    // `status`, and `show` for six nouns.
-    assert_eq!(n_leaves(&build_gantry_command()), n_leaves(&build_command(Program::Gantry)) + 7);
+    // `status`, `cluster balance`, and `show` for seven nouns.
+    assert_eq!(n_leaves(&build_gantry_command()), n_leaves(&build_command(Program::Gantry)) + 9);
 }
 
 #[test]
@@ -122,6 +122,7 @@ async fn both_dialects_submit_the_same_opcodes() {
 async fn nothing_is_destroyed_without_yes_or_a_terminal() {
     for line in [
         "gantry instance delete web1",
+        "gantry instance delete web1 db1",
         "gantry instance set web1 --disk 0:remove",
         "gantry instance stop --all",
         "gantry instance shutdown -f web1",
@@ -177,6 +178,7 @@ async fn lines_that_would_do_more_than_they_seem_to_submit_nothing() {
         "gantry stop --node node1 --tags prod -y",
         "gantry rm web1 -y --reason --plan",
         "gantry rm web1 -y --reason --dry-run",
+        "gnt-instance remove -f web1 --reason --plan",
         "gantry help set web1 --notes",
         "gantry set web1 --add-disk 1G --disk remove -y",
         "gantry set web1 --add-network lan --net remove -y",

@@ -15,7 +15,6 @@ use gantry_placement::cluster::Cluster;
 use gantry_placement::index::InstanceIdx;
 
 use super::algorithm::{Solution, is_interrupted};
-use super::report::MoveFormatter;
 use super::{Args, InitialState, SelectedGroup};
 use crate::commands::Job;
 use crate::move_plan::{build_opcodes, build_plan};
@@ -35,7 +34,7 @@ pub(super) fn check_source(args: &Args) -> Result<(), CommandError> {
     }
 }
 
-/// Searches until the cluster would accept all moves, then prints them.
+/// Searches until the cluster would accept all moves.
 pub(super) async fn find_moves(
     ctx: &mut Context<'_>,
     args: &Args,
@@ -52,7 +51,6 @@ pub(super) async fn find_moves(
             find_rejected_moves(ctx, cluster, &solution.steps).await?
         };
         if rejected.is_empty() {
-            MoveFormatter::new(cluster, group).print_all(ctx, cluster, &solution.steps)?;
             return Ok(solution);
         }
         for (instance, fault) in rejected {

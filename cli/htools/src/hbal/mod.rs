@@ -2,6 +2,7 @@
 
 mod algorithm;
 mod exec;
+mod plain;
 mod proposal;
 mod report;
 
@@ -21,8 +22,9 @@ use gantry_placement::text::DuplicateNames;
 use serde_json::json;
 
 use self::algorithm::AlgorithmArgs;
+pub use self::plain::{BalanceArgs, balance_cluster};
 pub use self::proposal::propose_moves;
-use self::report::print_solution;
+use self::report::{MoveFormatter, print_solution};
 use super::arguments::{LimitArgs, MoveArgs, StopArgs, UtilisationArgs, VerbosityArgs};
 use super::monitoring::MonitoringArgs;
 use super::source::{SourceArgs, build_cluster};
@@ -326,7 +328,9 @@ async fn balance(
     print_line(ctx, "Trying to minimize the CV...")?;
     let start = InitialState { layout, score };
     let solution = if args.exec {
-        exec::find_moves(ctx, args, &mut cluster, &start, group, options).await?
+        let found = exec::find_moves(ctx, args, &mut cluster, &start, group, options).await?;
+        MoveFormatter::new(&cluster, group).print_all(ctx, &cluster, &found.steps)?;
+        found
     } else {
         args.algorithm.solve(ctx, &cluster, &start, group, options, true).await?
     };

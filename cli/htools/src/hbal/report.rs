@@ -124,7 +124,7 @@ pub(super) fn print_solution(
     Ok(sets)
 }
 
-fn print_cost(
+pub(super) fn print_cost(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
     solution: &Solution,
@@ -160,7 +160,7 @@ fn format_duration(duration: Duration) -> String {
     }
 }
 
-fn build_job_sets(args: &Args, cluster: &Cluster, solution: &Solution) -> Vec<Vec<Job>> {
+pub(super) fn build_job_sets(args: &Args, cluster: &Cluster, solution: &Solution) -> Vec<Vec<Job>> {
     let suffix = cluster.common_suffix();
     let job = |&step: &Step| {
         let name = &cluster.description.instance(step.instance).name;
