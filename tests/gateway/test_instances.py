@@ -34,7 +34,7 @@ class Instances(ClusterTestCase):
         self.api.create("pending")
         self.api.run_job("PATCH /3/instances/pending", {"vcpus": 2})
         self.assert_fields(self.api.get("/3/instances/pending"), needs_restart=True,
-                           pending_changes=[{"name": "be/vcpus", "running": "1", "configured": "2"}])
+                           pending_changes=[{"name": "be/vcpus", "running": "1", "configured": "2", "text": "CPUs from 1 to 2"}])
         self.api.run_job("POST /3/instances/pending/reboot")
         self.assert_fields(self.api.get("/3/instances/pending"), needs_restart=False, pending_changes=[])
 

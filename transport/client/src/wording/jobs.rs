@@ -56,7 +56,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("INSTANCE_MULTI_ALLOC", "Create several instances"),
     ("INSTANCE_ORDER_WAIT", "Wait for the start order"),
     ("INSTANCE_QUERY_DATA", "Show instances"),
-    ("INSTANCE_REBOOT", "Restart instance"),
+    ("INSTANCE_REBOOT", "Reboot instance"),
     ("INSTANCE_RECREATE_DISKS", "Recreate the disks of"),
     ("INSTANCE_REINSTALL", "Reinstall instance"),
     ("INSTANCE_RELOCATE", "Relocate instance"),
