@@ -19,6 +19,7 @@ use gantry_placement::tags::STANDBY_AUTO;
 use super::action::{Action, Answer, BOOT_TIMEOUT, POLL_INTERVAL, StepInput, StepRequest};
 use super::in_flight::wait_for_in_flight_jobs;
 use super::reporting::{add_cleanup_hints, find_job_failure, report_nodes, switched_nodes};
+use crate::steps::guest;
 use crate::{node, wrong_input, wrong_state};
 
 const REPLAN_HINT: &str = "the other moves were not started; run the tool again for a new plan";
@@ -134,6 +135,13 @@ impl Moves<'_> {
             let text = format!("instance {} is no longer where it was planned", planned.instance);
             return self.fail(WorkflowProblem::new(text).hint(REPLAN_HINT));
         }
+        if let Some(planned) = set.iter().find(|planned| self.would_restart(planned)) {
+            let text = format!(
+                "instance {} is running now, and its move could restart it",
+                planned.instance
+            );
+            return self.fail(WorkflowProblem::new(text).hint(REPLAN_HINT));
+        }
         let n_sets = self.plan.sets.len();
         let n_started = self.progress.n_started + 1;
         let progress = MoveProgress { stage: MoveStage::Moving, n_started, n_sets };
@@ -152,6 +160,19 @@ impl Moves<'_> {
         let Some(instance) = state.instance_by_name(&planned.instance) else { return false };
         let actual = instance.nodes().map(|node| state.name_of_node(node));
         actual.eq(planned.from.iter().map(NodeName::to_string))
+    }
+
+    /// A plan only lets guests fail over that were not running when it was made.
+    fn would_restart(&self, planned: &PlannedMove) -> bool {
+        let state = &self.input.state;
+        let Some(instance) = state.instance_by_name(&planned.instance) else { return false };
+        let is_running = state.should_run(instance)
+            && guest::primary(state, instance).is_ok()
+            && state.last_transition(instance.uuid).is_some_and(|last| last.state.is_some());
+        let always_fails_over = guest::cluster(state)
+            .is_ok_and(|cluster| instance.beparams.apply_to(&cluster.beparams).always_failover);
+        let may_fail_over = |op: &OpCode| matches!(op, OpCode::InstanceMigrate(op) if op.allow_failover || always_fails_over);
+        is_running && planned.ops.iter().any(may_fail_over)
     }
 
     fn power_off(&self) -> Action {

@@ -3,6 +3,7 @@
 use gantry_model::fault_injection::inject_unit_panic;
 use gantry_model::ids::WorkflowId;
 use gantry_model::messages::{ChangeQueue, workflows_path};
+use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::opcodes::NodeSetParams;
 use gantry_model::workflows::{
     AbortMode, JobDefaults, MovePlan, PlannedMove, WorkflowSpec, WorkflowStatus,
@@ -165,6 +166,28 @@ fn a_plan_fails_if_an_instance_has_been_moved_meanwhile() {
         let record = expect_status(&cluster, workflow, WorkflowStatus::Failed).await;
         assert!(problem_text(&record).contains("web1 is no longer where it was planned"));
         assert_eq!(primary_of(&cluster, "web1"), ops::node_name(SECOND));
+    });
+}
+
+#[test]
+fn a_move_that_was_planned_for_a_stopped_guest_is_refused_once_it_runs() {
+    simulate(async {
+        let cluster = with_web1().await;
+        let web1 = ops::instance_name("web1");
+        cluster
+            .wait_for_state("its start is recorded", |state| {
+                state
+                    .instance_by_name(&web1)
+                    .is_some_and(|web1| state.last_transition(web1.uuid).is_some())
+            })
+            .await;
+        let mut set = migration(SECOND, THIRD);
+        set[0].ops = vec![InstanceMigrate { allow_failover: true, ..ops::migrate("web1") }.into()];
+        let plan = WorkflowSpec::Moves(MovePlan { sets: vec![set], ..MovePlan::default() });
+        let workflow = start(&cluster, plan).await;
+        let record = expect_status(&cluster, workflow, WorkflowStatus::Failed).await;
+        assert!(problem_text(&record).contains("its move could restart it"));
+        assert_eq!(count_workflow_jobs(&cluster), 0);
     });
 }
 
