@@ -251,15 +251,22 @@ pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<NextS
 /// `LuDiverged` if the plan cannot be decoded, `InternalError` if there are more than `STEPS_MAX`
 /// steps, or the fault of [`LogicalUnit::result`].
 pub fn planned_steps(op: &OpCode, plan: &PlanRecord) -> Result<Vec<Step>, Fault> {
+    planned_run(op, plan).map(|(steps, _)| steps)
+}
+
+/// Like [`planned_steps`], and also returns the result that the opcode would then have.
+///
+/// # Errors
+/// As for [`planned_steps`].
+pub fn planned_run(op: &OpCode, plan: &PlanRecord) -> Result<(Vec<Step>, Value), Fault> {
     let call = || unit_planned_steps(&*decode_plan(op, plan)?);
-    let steps = catch_unit_panic(op, "planned steps", call)?;
-    let Some(steps) = steps else {
+    let Some((steps, result)) = catch_unit_panic(op, "planned steps", call)? else {
         let text = format!("{} has more than {STEPS_MAX} steps", op.summary());
         return Err(Fault::new(FaultCode::InternalError, text));
     };
     Ok(match &plan.hooks {
-        Some(hooks) => hooks::wrap_steps(hooks, steps),
-        None => steps,
+        Some(hooks) => (hooks::wrap_steps(hooks, steps), result),
+        None => (steps, result),
     })
 }
 
@@ -319,8 +326,8 @@ fn encode_plan(unit: &dyn PlannedUnit, state: &ClusterState) -> Result<PlanRecor
     Ok(PlanRecord { plan, revision, hooks: None, needs_exclusive_node, claims: Vec::new() })
 }
 
-/// Returns the unit's steps without hooks, or `None` if there are more than `STEPS_MAX`.
-fn unit_planned_steps(unit: &dyn PlannedUnit) -> Result<Option<Vec<Step>>, Fault> {
+/// Returns the unit's steps without hooks and its result, or `None` if there are more than `STEPS_MAX`.
+fn unit_planned_steps(unit: &dyn PlannedUnit) -> Result<Option<(Vec<Step>, Value)>, Fault> {
     let succeeded = |step| {
         let result = Some(StepResult::Done(CallOutcome::default()));
         StepRecord { step, result, undone: None }
@@ -336,8 +343,7 @@ fn unit_planned_steps(unit: &dyn PlannedUnit) -> Result<Option<Vec<Step>>, Fault
         let n_same =
             done.iter().zip(&steps).take_while(|(record, step)| record.step == **step).count();
         if n_same == done.len() && n_same == steps.len() {
-            unit.result(&done)?;
-            return Ok(Some(steps));
+            return Ok(Some((steps, unit.result(&done)?)));
         }
         done.truncate(n_same);
         done.extend(steps.into_iter().skip(n_same).map(succeeded));

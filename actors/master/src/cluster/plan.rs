@@ -11,6 +11,7 @@ use gantry_model::jobs::locks::LockChange;
 use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::messages::PlanJob;
+use gantry_model::opcodes::{InstanceSetParams, Operation as _};
 use gantry_model::opcodes::{NewJob, OpCode};
 use gantry_model::params::{HvOverrides, HvParams};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
@@ -157,7 +158,7 @@ fn build_op_plan(
     locks: Vec<Vec<PlannedLock>>,
 ) -> Result<(OpPlan, ClusterState), Fault> {
     let record = gantry_ops::check(op, before, facts).map_err(as_prerequisite)?;
-    let steps = gantry_ops::planned_steps(op, &record)?;
+    let (steps, result) = gantry_ops::planned_run(op, &record)?;
     // Many nodes are asked for their hook scripts; those that have any appear in the steps.
     let is_relevant = |query: &FactQuery| !matches!(query, FactQuery::Hooks { .. });
     let queried = facts.answers.iter().filter(|(_, query, _)| is_relevant(query));
@@ -189,9 +190,21 @@ fn build_op_plan(
         steps: steps.iter().map(|step| describe_step(step, before)).collect(),
         changes,
         submits: submits.collect(),
-        notes: steps.iter().flat_map(Step::notes).map(str::to_owned).collect(),
+        notes: steps
+            .iter()
+            .flat_map(Step::notes)
+            .chain(restart_note(op, &result))
+            .map(str::to_owned)
+            .collect(),
     };
     Ok((plan, after))
+}
+
+fn restart_note(op: &OpCode, result: &serde_json::Value) -> Option<&'static str> {
+    let OpCode::InstanceSetParams(_) = op else { return None };
+    let changes = InstanceSetParams::decode_result(result).ok()??;
+    let needs_restart = changes.iter().any(|change| change.pending_restart().is_some());
+    needs_restart.then_some("INFO: The running guest needs a restart to get all of this")
 }
 
 type Queries = Vec<(NodeUuid, FactQuery)>;
