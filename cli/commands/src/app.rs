@@ -474,7 +474,11 @@ pub(crate) fn check_flag_is_no_value(
     arguments: &[OsString],
 ) -> Result<(), clap::Error> {
     let is_unset = matches!(given.try_get_one::<bool>(id), Ok(Some(false)));
-    if is_unset && arguments.iter().take_while(|word| *word != "--").any(|word| word == flag) {
+    // Ganeti's dialect accepts abbreviations.
+    let is_flag = |word: &OsString| {
+        word.to_str().is_some_and(|word| word.len() > 3 && flag.starts_with(word))
+    };
+    if is_unset && arguments.iter().take_while(|word| *word != "--").any(is_flag) {
         let text = format!("the option before {flag} needs a value\n");
         return Err(clap::Error::raw(clap::error::ErrorKind::InvalidValue, text));
     }

@@ -1,6 +1,8 @@
 //! Confirmation prompts (`y/[n]/?`). With `--yes` the answer is yes; otherwise it is no
 //! without a terminal.
 
+use gantry_model::ids::InstanceUuid;
+use gantry_model::query::Resource;
 use tokio::io::AsyncReadExt as _;
 
 use crate::context::Context;
@@ -23,8 +25,45 @@ pub async fn confirm(
     question: &str,
     yes: &str,
 ) -> Result<bool, CommandError> {
+    let subjects = Subjects::identify(ctx, ctx.typed_instances()).await;
     let choices = [('y', yes), ('n', "Do nothing")];
-    Ok(choose(ctx, question, &choices).await? == Some('y'))
+    let is_confirmed = choose(ctx, question, &choices).await? == Some('y');
+    subjects.check(ctx, is_confirmed).await
+}
+
+/// The instances that a question is about. It can stay open for hours, and a name or its
+/// abbreviation may then mean another instance.
+struct Subjects {
+    names: Vec<String>,
+    /// `None` if nobody is asked, or if the names are not those of instances.
+    uuids: Option<Vec<InstanceUuid>>,
+}
+
+impl Subjects {
+    async fn identify(ctx: &mut Context<'_>, names: Vec<String>) -> Self {
+        let is_asked = ctx.io.stdin_is_terminal && !ctx.globals.yes && !names.is_empty();
+        let uuids = if is_asked { look_up(ctx, &names).await.ok() } else { None };
+        Self { names, uuids }
+    }
+
+    /// Returns `is_confirmed`, or fails if the user has confirmed something that is no longer so.
+    async fn check(self, ctx: &mut Context<'_>, is_confirmed: bool) -> Result<bool, CommandError> {
+        if let Some(uuids) = self.uuids.filter(|_| is_confirmed)
+            && look_up(ctx, &self.names).await? != uuids
+        {
+            let text =
+                "a name now means another instance than when you were asked; nothing was done";
+            return Err(CommandError::failure(text));
+        }
+        Ok(is_confirmed)
+    }
+}
+
+async fn look_up(
+    ctx: &mut Context<'_>,
+    names: &[String],
+) -> Result<Vec<InstanceUuid>, CommandError> {
+    Ok(ctx.client().await?.list_column(Resource::Instance, "uuid", names).await?)
 }
 
 /// Asks a yes/no question and fails with [`Failure::Declined`] unless the answer is yes.
@@ -153,15 +192,18 @@ pub async fn confirm_multiple(
     let yes = format!("Yes, execute the {verb}");
     let no = format!("No, abort the {verb}");
     let choices = [('y', yes.as_str()), ('n', no.as_str())];
+    let instances = if object_kind == "instances" { names.to_vec() } else { Vec::new() };
+    let subjects = Subjects::identify(ctx, instances).await;
     if names.len() > LISTED_MAX && ctx.io.stdin_is_terminal {
         let view = format!("View the list of affected {object_kind}");
         let choices = [('y', yes.as_str()), ('v', view.as_str()), ('n', no.as_str())];
         match choose(ctx, &question, &choices).await? {
             Some('v') => {}
-            choice => return Ok(choice == Some('y')),
+            choice => return subjects.check(ctx, choice == Some('y')).await,
         }
     }
-    Ok(choose(ctx, &listed, &choices).await? == Some('y'))
+    let is_confirmed = choose(ctx, &listed, &choices).await? == Some('y');
+    subjects.check(ctx, is_confirmed).await
 }
 
 /// Shows `question` and returns whether the user typed `name`. For actions where `y` is too easy.

@@ -264,6 +264,12 @@ impl<'a> Context<'a> {
         if self.verb == "remove" { Vec::new() } else { self.typed_names.clone() }
     }
 
+    /// The instance names that the user has typed.
+    pub(crate) fn typed_instances(&self) -> Vec<String> {
+        let typed = self.typed_names.iter().filter(|(resource, _)| *resource == Resource::Instance);
+        typed.flat_map(|(_, names)| names.clone()).collect()
+    }
+
     /// The reason trail for opcodes: the `--reason` text, the command, and the user.
     #[must_use]
     pub fn reason(&self) -> Vec<Reason> {

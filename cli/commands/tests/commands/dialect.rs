@@ -179,6 +179,7 @@ async fn lines_that_would_do_more_than_they_seem_to_submit_nothing() {
         "gantry rm web1 -y --reason --plan",
         "gantry rm web1 -y --reason --dry-run",
         "gnt-instance remove -f web1 --reason --plan",
+        "gnt-instance remove -f web1 --reason --pla",
         "gantry help set web1 --notes",
         "gantry set web1 --add-disk 1G --disk remove -y",
         "gantry set web1 --add-network lan --net remove -y",
