@@ -26,7 +26,7 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
     let stdout = output.success();
     assert!(stdout.lines().last().is_some_and(|line| line.starts_with("== Done")), "{output}");
     for status in ["running", "success"] {
-        let is_row = |line: &str| line.contains(status) && line.ends_with("INSTANCE_CREATE(db1)");
+        let is_row = |line: &str| line.contains(status) && line.ends_with("Create instance db1");
         assert!(stdout.lines().any(is_row), "{output}");
     }
     for word in ["warning", "error", "xen-br0"] {

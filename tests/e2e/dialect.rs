@@ -1,16 +1,25 @@
 //! Everyday tasks in `gantry`'s own dialect, against real daemons.
 
 use std::ffi::OsString;
+use std::io::Write as _;
+use std::path::Path;
+
+use nix::fcntl::OFlag;
+use nix::pty::{posix_openpt, ptsname_r, unlockpt};
 
 use crate::fixture::{Cluster, GANTRY, Output, Program, eventually, path_str};
 
-fn try_run(cluster: &Cluster, line: &str) -> Output {
+fn start(cluster: &Cluster, line: &str, stdin: Option<&Path>) -> Program {
     let argv: Vec<OsString> = [GANTRY].into_iter().chain(line.split(' ')).map(Into::into).collect();
     let env = [
         ("GANTRY_DIALECT", "gantry".to_owned()),
         ("GANTRY_STATE_DIR", path_str(&cluster.node(1).state_dir).to_owned()),
     ];
-    Program::start(&cluster.dir, &argv, &env, None).wait()
+    Program::start(&cluster.dir, &argv, &env, stdin)
+}
+
+fn try_run(cluster: &Cluster, line: &str) -> Output {
+    start(cluster, line, None).wait()
 }
 
 /// Returns the output, with one space between columns.
@@ -232,4 +241,47 @@ fn a_node_and_a_snapshot_are_shown_by_what_matters() {
     assert!(run(&cluster, "snapshot show web old").contains("Guest: was stopped"));
     let unknown = try_run(&cluster, "snapshot show web new");
     assert!(unknown.failure(1).contains("`gantry snapshot list web`"), "{unknown}");
+}
+
+#[test]
+fn a_deletion_without_a_question_needs_the_full_name() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web.prod", "--storage fake -o noop --no-start");
+    let refused = try_run(&cluster, "delete web --yes");
+    assert!(refused.failure(1).contains("needs the full name, web.prod"), "{refused}");
+}
+
+#[test]
+fn a_yes_does_not_count_for_the_next_instance_with_that_name() {
+    let cluster = Cluster::with_nodes(1);
+    for name in ["web", "web.prod"] {
+        create(&cluster, name, "--storage fake -o noop --no-start");
+    }
+    let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
+    let mut terminal = posix_openpt(flags).expect("a terminal");
+    unlockpt(&terminal).expect("unlocked");
+    let input = ptsname_r(&terminal).expect("its name");
+    let asking = start(&cluster, "delete web", Some(Path::new(&input)));
+    eventually("the question is asked", || asking.stderr().contains("Continue?").then_some(()));
+    run(&cluster, "delete web --yes");
+    terminal.write_all(b"y\n").expect("typed");
+    let refused = asking.wait();
+    assert!(refused.failure(1).contains("now means another instance"), "{refused}");
+    assert_eq!(run(&cluster, "list --no-headers -o name"), "web.prod");
+}
+
+#[test]
+fn a_plan_says_that_a_running_guest_needs_a_restart() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web", "--storage fake -o noop");
+    assert!(run(&cluster, "set web --cpus 2 --plan").contains("needs a restart"));
+    assert!(!run(&cluster, "set web --notes hello --plan").contains("needs a restart"));
+}
+
+#[test]
+fn an_error_cannot_control_the_terminal() {
+    let cluster = Cluster::with_nodes(1);
+    create(&cluster, "web", "--storage fake -o noop --no-start");
+    let no_snapshot = try_run(&cluster, "snapshot show web \u{1b}[31m");
+    assert!(no_snapshot.failure(1).contains("no snapshot \\u{1b}[31m"), "{no_snapshot}");
 }

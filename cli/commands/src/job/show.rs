@@ -3,6 +3,7 @@
 use gantry_client::wording::job_title;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
+use gantry_framework::error::text::rejection_text;
 use gantry_framework::jobs::progress::{find_blocker, print_log_line};
 use gantry_framework::output::facts::{Fact, fact, print_facts};
 use gantry_framework::output::time::format_time;
@@ -57,7 +58,13 @@ fn describe(ctx: &Context<'_>, job: &JobRecord) -> Vec<Fact> {
     ];
     // The operations after the one that has failed only repeat that.
     let fault = job.ops.iter().find_map(|op| op.fault.as_ref());
-    let error = fault.map(|fault| ctx.dialect.reword(&fault.in_plain_words().one_line()));
-    facts.extend(error.map(|error| fact("Error", error)));
+    let error = fault.map(|fault| ctx.dialect.reword(&rejection_text(fault, ctx.dialect)));
+    facts.extend(
+        error
+            .iter()
+            .flat_map(|text| text.lines())
+            .enumerate()
+            .map(|(nth, line)| fact(if nth == 0 { "Error" } else { "" }, line.trim_start())),
+    );
     facts
 }

@@ -1,6 +1,7 @@
 //! Formats errors in `gantry`'s dialect: what is wrong comes first, without Ganeti's classes.
 
 use gantry_client::ClientError;
+use gantry_client::wording::explain_fault;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::ParamError;
 use gantry_wire::ErrorChain;
@@ -49,7 +50,7 @@ pub(super) fn describe_failure(failure: &Failure) -> Option<String> {
 }
 
 pub(super) fn describe_fault(fault: &Fault) -> String {
-    let details = cause_first(&fault.in_plain_words());
+    let details = explain_fault(fault);
     match fault.code {
         FaultCode::ResolverError => format!("a host name does not resolve: {details}"),
         FaultCode::QueueDrained => format!("the cluster accepts no new jobs: {details}"),
@@ -63,26 +64,6 @@ pub(super) fn describe_fault(fault: &Fault) -> String {
             format!("{}:{}", fault.message, scripts.collect::<String>())
         }
         _ => details,
-    }
-}
-
-/// The innermost cause is what is wrong. The others say what was being done.
-fn cause_first(fault: &Fault) -> String {
-    let Some((cause, between)) = fault.chain.split_last() else { return fault.message.clone() };
-    let context = [std::slice::from_ref(&fault.message), between].concat().join(": ");
-    format!("{}\n  in: {context}", shorten_command(cause))
-}
-
-/// A longer command line, such as QEMU's, would hide the words of the program that failed.
-const COMMAND_BYTES_MAX: usize = 160;
-
-/// Leaves out the arguments of a long command at the beginning of a text.
-fn shorten_command(text: &str) -> String {
-    match text.strip_prefix('`').and_then(|rest| rest.split_once("` ")) {
-        Some((command, rest)) if command.len() > COMMAND_BYTES_MAX => {
-            format!("`{} ...` {rest}", command.split(' ').next().unwrap_or_default())
-        }
-        _ => text.to_owned(),
     }
 }
 
@@ -100,18 +81,5 @@ fn describe_client_error(error: &ClientError) -> String {
             }
         },
         _ => ErrorChain(error).to_string(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_error_begins_with_its_cause_and_not_with_a_long_command() {
-        let cause = format!("`qemu {}` ended with exit code 1", "-device x ".repeat(40));
-        let fault = Fault::new(FaultCode::EnvironmentError, cause).context("start web1");
-        let expected = "`qemu ...` ended with exit code 1\n  in: start web1";
-        assert_eq!(describe_fault(&fault), expected);
     }
 }

@@ -10,6 +10,7 @@ use owo_colors::OwoColorize as _;
 use crate::dialect::Dialect;
 use crate::error::{CommandError, Failure, plain};
 use crate::machine::MachineErrorKind;
+use crate::output::escape::escape_controls;
 use crate::parse::ParseErrorClass;
 use crate::parse::filter::RowSelectionError;
 use crate::parse::params::ParamsError;
@@ -42,7 +43,8 @@ pub fn failure_lines(failure: &Failure, dialect: Dialect) -> Vec<String> {
         Dialect::Gantry => plain::describe_failure(failure),
         Dialect::Ganeti => failure_text(failure),
     };
-    text.iter().flat_map(|text| text.lines()).map(elide_long_words).collect()
+    let lines = text.iter().flat_map(|text| text.lines());
+    lines.map(|line| escape_controls(&elide_long_words(line))).collect()
 }
 
 /// Formats the fault of a job that the master has not accepted.

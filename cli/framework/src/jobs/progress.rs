@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::dialect::Dialect;
 use crate::error::text::failure_lines;
 use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::output::escape::escape_controls;
 use crate::output::json::{fault_document, log_document};
 use crate::output::time::format_log_time;
 
@@ -236,14 +237,14 @@ pub(super) async fn follow_unless_ended(
 /// # Errors
 /// [`Failure::Stream`] if it cannot be written.
 pub fn print_log_line(ctx: &mut Context<'_>, line: &LogLine) -> Result<(), CommandError> {
-    let text = line_text(line);
+    let text = line_text(line).split('\n').map(escape_controls).collect::<Vec<_>>().join("\n");
     if ctx.dialect == Dialect::Ganeti {
         let time = format_log_time(line.at, &(ctx.io.time_zone)());
         return ctx.print_line(&format!("{time} {text}"));
     }
     match text.strip_prefix(" - WARNING: ") {
         Some(warning) => ctx.warn(&format!("warning: {warning}")),
-        None if line.kind == LogKind::DelayTest => ctx.print_line(&line.text),
+        None if line.kind == LogKind::DelayTest => ctx.print_line(&escape_controls(&line.text)),
         None => ctx.print_message(text.trim_start_matches(" - INFO: ").trim_start_matches("* ")),
     }
 }

@@ -1,10 +1,11 @@
 //! Keeps text from other users, such as a project's members, from controlling the terminal.
 
-/// Escapes all control characters except tabs.
+/// Escapes all control characters except tabs, and those that reverse the direction of the text.
 pub fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() && character != '\t' {
+        let reverses = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if (character.is_control() && character != '\t') || reverses {
             escaped.extend(character.escape_default());
         } else {
             escaped.push(character);

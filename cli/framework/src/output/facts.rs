@@ -5,7 +5,7 @@ use super::table::{Column, format_table};
 use crate::context::Context;
 use crate::error::CommandError;
 
-/// A label and its text.
+/// A label and its text. One without a label continues the previous one.
 pub type Fact = (String, String);
 
 pub fn fact(label: &str, text: impl ToString) -> Fact {
@@ -21,8 +21,9 @@ pub fn print_facts(ctx: &mut Context<'_>, nth: usize, facts: &[Fact]) -> Result<
         ctx.print_line("")?;
     }
     let known = facts.iter().filter(|(_, text)| !text.is_empty());
+    let heading = |label: &str| if label.is_empty() { String::new() } else { format!("{label}:") };
     let rows: Vec<Vec<String>> =
-        known.map(|(label, text)| vec![format!("{label}:"), escape_controls(text)]).collect();
+        known.map(|(label, text)| vec![heading(label), escape_controls(text)]).collect();
     let lines = format_table(&[Column::left(""), Column::left("")], &rows, false, None);
     lines.iter().try_for_each(|line| ctx.print_line(line))
 }

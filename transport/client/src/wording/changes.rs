@@ -12,6 +12,7 @@ use serde_json::{Map, Value};
 const BOOKKEEPING: &[&str] = &[
     "capture",
     "ctime",
+    "displaced",
     "former_addresses",
     "grants",
     "growth",
@@ -61,10 +62,13 @@ const EARLIEST_TIME: Timestamp = Timestamp(1_000_000_000_000_000);
 #[must_use]
 pub fn describe_change(change: &PlannedChange) -> Vec<String> {
     let PlannedChange { object, field, before, after } = change;
+    let path = Vec::from_iter(field.split('.'));
     match (field.as_str(), after) {
         ("", Value::Null) => vec![format!("{object} is removed{}", describe_hardware(before))],
         ("", _) => vec![format!("{object} is added{}", describe_hardware(after))],
-        _ => compare(&Vec::from_iter(field.split('.')), before, after),
+        // The master has hidden both values.
+        _ if before == after => vec![format!("{} is changed", field_name(&path))],
+        _ => compare(&path, before, after),
     }
 }
 
@@ -99,6 +103,10 @@ fn describe_hardware(object: &Value) -> String {
     let addresses = nics.iter().flat_map(|nic| [&nic["ip"], &nic["ip6"]]).filter_map(Value::as_str);
     let mut parts = Vec::from_iter(cpus.into_iter().chain(memory));
     parts.extend(disks.map(|size| format!("a disk of {size}")));
+    let snapshots = object["snapshots"].as_array().into_iter().flatten();
+    parts.extend(
+        snapshots.filter_map(|one| Some(format!("the snapshot {}", one["name"].as_str()?))),
+    );
     parts.extend(addresses.map(|address| format!("the address {address}")));
     if parts.is_empty() { String::new() } else { format!(", with {}", parts.join(", ")) }
 }
@@ -106,7 +114,7 @@ fn describe_hardware(object: &Value) -> String {
 fn compare(path: &[&str], before: &Value, after: &Value) -> Vec<String> {
     let is_empty = |value: &Value| value.is_null() || value == "";
     let is_same = before == after || (is_empty(before) && is_empty(after));
-    if is_same || path.iter().any(|part| BOOKKEEPING.contains(part)) {
+    if is_same || is_bookkeeping(path) {
         return Vec::new();
     }
     let last = path.last().copied().unwrap_or_default();
@@ -140,6 +148,12 @@ fn compare(path: &[&str], before: &Value, after: &Value) -> Vec<String> {
         (Value::Null, _) => vec![format!("{name} set to {}", describe_value(path, after))],
         _ => vec![describe_step(path, before, after)],
     }
+}
+
+fn is_bookkeeping(path: &[&str]) -> bool {
+    // An OS chooses the names of its parameters.
+    let mut own_fields = path.iter().take_while(|part| !part.starts_with("osparams"));
+    own_fields.any(|part| BOOKKEEPING.contains(part)) || matches!(path, ["snapshots", _, "state"])
 }
 
 fn describe_step(path: &[&str], before: &Value, after: &Value) -> String {
@@ -271,6 +285,18 @@ mod tests {
     fn tags_are_added_and_removed_one_by_one() {
         let lines = describe("tags", json!(["a", "b"]), json!(["b", "c"]));
         assert_eq!(lines, ["tag c is added", "tag a is removed"]);
+    }
+
+    #[test]
+    fn an_os_parameter_is_never_taken_for_bookkeeping() {
+        let lines = describe("osparams", json!({}), json!({"serial": "b"}));
+        assert_eq!(lines, ["OS parameter serial set to b"]);
+    }
+
+    #[test]
+    fn a_change_of_a_hidden_value_is_named() {
+        let lines = describe("osparams_private.key", json!("hidden"), json!("hidden"));
+        assert_eq!(lines, ["private OS parameter key is changed"]);
     }
 
     #[test]

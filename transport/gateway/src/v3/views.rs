@@ -1,6 +1,7 @@
 //! Converts the cluster's types to those of the API.
 
 use gantry_api as api;
+use gantry_client::wording::explain_fault;
 use gantry_client::wording::with_gantry_names;
 use gantry_client::wording::{describe_change, job_title, opcode_title};
 use gantry_model::config::CaptureMode;
@@ -96,7 +97,11 @@ fn op(record: &OpRecord) -> api::Op {
     });
     let error = record.fault.as_ref().map(|fault| api::Failure {
         code: error_code(fault).to_owned(),
-        detail: with_gantry_names(&fault.in_plain_words().one_line()),
+        detail: with_gantry_names(&if fault.hooks.is_empty() {
+            explain_fault(fault)
+        } else {
+            fault.one_line()
+        }),
     });
     api::Op {
         title: opcode_title(&record.input.op.summary()),
