@@ -32,7 +32,8 @@ export function ActionDialog({ action, opener, onClose }: Opened & { onClose: ()
     const field = fieldOf(element.current, error);
     if (!field) return setProblem(messageOf(error));
     flow.back();
-    form.setError(field.name, { message: messageOf(error) });
+    // The message is shown at its field, so it need not name it.
+    form.setError(field.name, { message: messageOf(error).replace(/^[a-z_]+: /, "") });
     reveal(field);
   }
 

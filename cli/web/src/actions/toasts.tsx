@@ -66,7 +66,7 @@ function Item({ title, jobIds, refusals, onClose }: Toast & { onClose: () => voi
   return (
     <div className="card toast bad">
       <CircleAlert />
-      <div>
+      <div tabIndex={0}>
         <b>{title}</b>
         <Problem text={problems.join("\n")} />
         {failed.length > 0 && <a href={link("jobs", failed[0].id)}>Go to the job</a>}

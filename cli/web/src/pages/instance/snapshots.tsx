@@ -54,6 +54,7 @@ const revert = (instance_name: string, snapshot_name: string) =>
     verb: "Revert",
     title: `Revert ${instance_name} to ${snapshot_name}`,
     path: { instance_name, snapshot_name },
+    consequence: "The CPUs, the memory and the settings stay as they are now.",
     warning: "Everything that was written after the snapshot is lost.",
     confirmation: instance_name,
   });

@@ -1,13 +1,13 @@
 import { action } from "../../actions/action";
 import { useApi } from "../../api/queries";
-import type { Instance } from "../../api/types";
+import type { Instance, InstanceItem } from "../../api/types";
 import { Await } from "../../components/loading";
 import { optional, useTargetNodes } from "../../forms/options";
 import { type Targets, applyTo } from "./targets";
 
 const AUTOMATIC = "Let Gantry choose";
 
-export function migrate(targets: Targets, instance?: Instance) {
+export function migrate(targets: Targets, instance?: InstanceItem & Partial<Instance>) {
   const description = {
     ...applyTo(targets, "Migrate"),
     values: {},

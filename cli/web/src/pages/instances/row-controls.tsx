@@ -32,7 +32,7 @@ export function RowControls({ instance }: { instance: InstanceItem }) {
           canStop(instance) && stop(name),
           isRunning(instance) && reboot(name),
           canStop(instance) && forceOff(name),
-          may("write") && hasNode(instance) && migrate(name),
+          may("write") && hasNode(instance) && migrate(name, instance),
           may("manage") && hasNode(instance) && takeSnapshot(name),
           may("write") && hasNode(instance) && backUp(name),
           may("manage") && remove(name),

@@ -21,13 +21,13 @@ function Rules({ Field }: Pick<FormProps<NodeMaintenance>, "Field">) {
       <Field.Check
         name="ignore_soft_errors"
         label="Accept conflicts"
-        hint="Exclusion tags, N+1 and policy ratios are violated if no better node has room."
+        hint="If no better node has room, a guest may go to one that is overcommitted, leaves no reserve for a failure, or has a guest that it should avoid."
       />
     </>
   );
 }
 
-export const beginMaintenance = (node_name: string) =>
+export const beginMaintenance = ({ name: node_name, role }: Node) =>
   action("begin_maintenance", {
     verb: "Take out of service",
     title: `Take ${node_name} out of service`,
@@ -36,7 +36,8 @@ export const beginMaintenance = (node_name: string) =>
     Form: ({ Field, values }) => (
       <>
         <p className="wide">
-          The node gets no new instances. Its own leave it until you return it to service.
+          Its instances move to other nodes, and come back when you return it to service.
+          {role === "master" && " It is the master, so another node becomes the master first."}
         </p>
         <Rules Field={Field} />
         <Departures node_name={node_name} rules={values} />

@@ -98,7 +98,7 @@ function actionsOf(node: Node) {
   return {
     main: [
       !isAlive && (role !== "offline" || hasInstances) && recover(name),
-      isAlive && (isInService || hasInstances) && beginMaintenance(name),
+      isAlive && (isInService || hasInstances) && beginMaintenance(node),
       isAwaited ? endMaintenance(node) : !isInService && returnToService(node),
     ],
     other: [
