@@ -10,6 +10,22 @@ import {
 import { basename } from "node:path";
 import { build } from "esbuild";
 
+/**
+ * esbuild makes a chunk for each combination of parts that share code, and a browser would open a
+ * connection for each. If every part imports the whole frame, there is only one combination.
+ */
+const oneSharedChunk = {
+  name: "one-shared-chunk",
+  setup: (bundler) =>
+    bundler.onLoad(
+      { filter: /src\/(lazy\/\w+|actions\/dialog|pages\/overview)\.tsx?$/ },
+      ({ path }) => ({
+        contents: `import "../frame/frame";\n${readFileSync(path, "utf8")}`,
+        loader: path.endsWith("x") ? "tsx" : "ts",
+      }),
+    ),
+};
+
 rmSync("dist", { recursive: true, force: true });
 const { metafile } = await build({
   entryPoints: [
@@ -20,6 +36,7 @@ const { metafile } = await build({
   bundle: true,
   loader: { ".woff2": "file" },
   splitting: true,
+  plugins: [oneSharedChunk],
   minify: true,
   format: "esm",
   target: "es2022",
@@ -35,11 +52,13 @@ writeFileSync(
     .join(`\n${"=".repeat(78)}\n`),
 );
 
-/** Otherwise the browser would ask for the shared chunks only after it has parsed index.js. */
+/** Otherwise the browser would ask for the shared chunk and the font only when it needs them. */
 function pageWithPreloads() {
   const links = metafile.outputs["dist/index.js"].imports
     .filter(({ kind }) => kind === "import-statement")
     .map(({ path }) => `  <link rel="modulepreload" href="${basename(path)}" />\n  `);
+  const font = basename(Object.keys(metafile.outputs).find((path) => path.endsWith(".woff2")));
+  links.push(`  <link rel="preload" href="${font}" as="font" crossorigin />\n  `);
   return readFileSync("src/index.html", "utf8").replace("</head>", `${links.join("")}</head>`);
 }
 

@@ -7,9 +7,13 @@ import type { Session } from "./api/types";
 import { Problem } from "./components/loading";
 import { Frame } from "./frame/frame";
 import { Login } from "./pages/login";
+import { preloadPage } from "./routes";
 import { SessionContext } from "./session";
 
-const firstSession = call("get_session", {});
+const firstSession = call("get_session", {}).then(async (session) => {
+  if (session.user) await preloadPage();
+  return session;
+});
 
 function App() {
   const [session, setSession] = useState<Session>();

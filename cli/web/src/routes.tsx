@@ -1,5 +1,5 @@
 import { Await, useModule } from "./components/loading";
-import { Instances } from "./pages/instances/list";
+import { Instances, preloadInstances } from "./pages/instances/list";
 
 export type Route = { parts: string[]; params: URLSearchParams };
 
@@ -14,6 +14,17 @@ export function Page(route: Route) {
   if (section === "overview") return <LazyOverview />;
   if (section === "instances" && !name) return <Instances params={route.params} />;
   return <LazyPage {...route} />;
+}
+
+/** After this time, the page appears without its data. */
+const PRELOAD_WAIT_MS = 150;
+
+/** Ends when the page in the address bar has its data, if it is one of the first download. */
+export async function preloadPage() {
+  const { parts, params } = currentRoute("");
+  if (parts.join("/") !== "instances") return;
+  const late = new Promise((resolve) => setTimeout(resolve, PRELOAD_WAIT_MS));
+  await Promise.race([preloadInstances(params), late]);
 }
 
 function LazyOverview() {

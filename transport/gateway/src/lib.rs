@@ -132,7 +132,7 @@ pub async fn run(
     if let Some(address) = options.listen {
         services.spawn(server::start(&gateway, address).await?);
         services.spawn(outage::watch(Arc::clone(&gateway)));
-        services.spawn(preload_instances(Arc::clone(&gateway)));
+        services.spawn(preload(Arc::clone(&gateway)));
     }
     if let Some(address) = options.mond {
         services.spawn(compat::mond::start(&gateway, address).await?);
@@ -153,10 +153,11 @@ pub async fn run(
     }
 }
 
-/// Reads the table of instances before the first visitor needs it, which takes half a second for
-/// 20,000 of them. If that fails, the first request reads it. A service must not end.
-async fn preload_instances(gateway: Arc<Gateway>) {
-    let _cached = gateway.caches.v3_instances.rows(&gateway.client).await;
+/// Prepares what the first visitor needs; 20,000 instances take half a second to read. If that
+/// fails, the first request does it. A service must not end.
+async fn preload(gateway: Arc<Gateway>) {
+    let files = tokio::task::spawn_blocking(web::compress_first_files);
+    let _cached = tokio::join!(files, gateway.caches.v3_instances.rows(&gateway.client));
     std::future::pending::<()>().await;
 }
 

@@ -32,6 +32,17 @@ struct Files;
 static GZIPPED: LazyLock<HashMap<String, OnceLock<Bytes>>> =
     LazyLock::new(|| Files::iter().map(|name| (name.into_owned(), OnceLock::new())).collect());
 
+/// Compresses the files that the page loads first, before a visitor has to wait for that.
+pub(crate) fn compress_first_files() {
+    let Some(page) = Files::get("index.html") else { return };
+    let page = String::from_utf8_lossy(&page.data);
+    for (name, cached) in GZIPPED.iter().filter(|(name, _)| page.contains(*name)) {
+        if let Some(file) = Files::get(name) {
+            cached.get_or_init(|| gzip(&file.data));
+        }
+    }
+}
+
 /// These routes need no login.
 pub(crate) fn router() -> Router {
     let serve_named =

@@ -4,6 +4,8 @@ import type { AnswerOf, InputOf, OperationId } from "./types";
 
 /** Load and free memory change without an event. */
 const REFRESH_MS = 15_000;
+/** How long a preloaded answer waits for its view. */
+const PRELOADED_MS = 2_000;
 
 /** These run a job or a simulation, so only the user's own changes reload them. */
 const EXPENSIVE: OperationId[] = [
@@ -42,5 +44,13 @@ export function useApi<Id extends OperationId>(
     meta: { followsEvents: !isExpensive && !MEASUREMENTS.includes(id) },
   });
 }
+
+/** Loads what the first view will ask for, so that it need not be rendered empty first. */
+export const preload = <Id extends OperationId>(id: Id, input: InputOf<Id>) =>
+  queryClient.prefetchQuery({
+    queryKey: [id, input],
+    queryFn: () => call(id, input),
+    gcTime: PRELOADED_MS,
+  });
 
 export const reloadAll = () => void queryClient.invalidateQueries();

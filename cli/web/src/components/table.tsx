@@ -10,7 +10,7 @@ import {
   useTable,
 } from "@tanstack/react-table";
 import { ArrowDown, ArrowUp, ChevronsUpDown } from "lucide-react";
-import { type ReactNode, useState } from "react";
+import { type ReactNode, useDeferredValue, useState } from "react";
 import { Empty } from "./layout";
 import { PAGE_SIZE, Pager } from "./pager";
 
@@ -44,6 +44,9 @@ type Props<T extends RowData> = {
   options?: Partial<TableOptions<typeof features, T>>;
 };
 
+/** These fill a screen, and appear before the others are rendered. */
+const FIRST_ROWS = 16;
+
 const SORT_ICONS = { asc: ArrowUp, desc: ArrowDown };
 const ARIA_SORT = { asc: "ascending", desc: "descending" } as const;
 
@@ -57,6 +60,7 @@ export function Table<T extends RowData>({
   options,
 }: Props<T>) {
   const [wantedPage, setPage] = useState(0);
+  const nRendered = useDeferredValue(PAGE_SIZE, FIRST_ROWS);
   const table = useTable({
     features,
     data: rows,
@@ -70,7 +74,7 @@ export function Table<T extends RowData>({
 
   const lastPage = Math.ceil(rows.length / PAGE_SIZE) - 1;
   const page = Math.min(wantedPage, lastPage);
-  const visible = table.getRowModel().rows.slice(page * PAGE_SIZE, (page + 1) * PAGE_SIZE);
+  const visible = table.getRowModel().rows.slice(page * PAGE_SIZE, page * PAGE_SIZE + nRendered);
   const [first, ...others] = columns;
 
   const headings = table.getAllColumns().map((column, index) => {

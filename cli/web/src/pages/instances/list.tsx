@@ -1,7 +1,7 @@
 import { type RowSelectionState, functionalUpdate } from "@tanstack/react-table";
 import { useState } from "react";
 import { ActionButton } from "../../actions/host";
-import { useApi } from "../../api/queries";
+import { preload, useApi } from "../../api/queries";
 import type { InstanceItem, InstanceOrder, InstanceStatus, Right } from "../../api/types";
 import { Title } from "../../components/layout";
 import { Await } from "../../components/loading";
@@ -76,6 +76,15 @@ const COLUMNS: (Column<InstanceItem> & { id?: InstanceOrder })[] = [
   { title: "Tags", phone: "hidden", cell: (row) => <Tags tags={row.tags} /> },
 ];
 
+function requestFor(criteria: Criteria, after?: string) {
+  const { search, status, node, project, sort = "name" } = criteria;
+  const descending = !!criteria.descending;
+  return { query: { search, status, node, project, sort, descending, limit: PAGE_SIZE, after } };
+}
+
+export const preloadInstances = (params: URLSearchParams) =>
+  preload("list_instances", requestFor(Object.fromEntries(params)));
+
 /** The gateway searches, sorts and pages, so the size of the cluster does not matter here. */
 export function Instances({ params }: { params: URLSearchParams }) {
   const right = useSession().instances;
@@ -86,9 +95,7 @@ export function Instances({ params }: { params: URLSearchParams }) {
   const { search, status, node, project, sort = "name" } = criteria;
   const descending = !!criteria.descending;
   const sorting = [{ id: sort, desc: descending }];
-  const page = useApi("list_instances", {
-    query: { search, status, node, project, sort, descending, limit: PAGE_SIZE, after },
-  });
+  const page = useApi("list_instances", requestFor(criteria, after));
 
   function update(changes: Criteria) {
     setCriteria({ ...criteria, ...changes });

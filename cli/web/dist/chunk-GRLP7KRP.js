@@ -1,1 +1,0 @@
-import{b as e}from"./chunk-6GDJQTQL.js";import{b as o}from"./chunk-SQE76S5B.js";var r=o(e(),1);function i({job:n}){let s=n?.ops.find(a=>a.status==="running")?.log.at(-1)?.share_done;return(0,r.jsx)("progress",{"aria-label":"The job is in progress",value:s??void 0})}export{i as a};
