@@ -326,7 +326,7 @@ fn encode_plan(unit: &dyn PlannedUnit, state: &ClusterState) -> Result<PlanRecor
     Ok(PlanRecord { plan, revision, hooks: None, needs_exclusive_node, claims: Vec::new() })
 }
 
-/// Returns the unit's steps without hooks and its result, or `None` if there are more than `STEPS_MAX`.
+/// Returns the unit's steps without hooks and its result; `None` if it has over `STEPS_MAX` steps.
 fn unit_planned_steps(unit: &dyn PlannedUnit) -> Result<Option<(Vec<Step>, Value)>, Fault> {
     let succeeded = |step| {
         let result = Some(StepResult::Done(CallOutcome::default()));

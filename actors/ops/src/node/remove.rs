@@ -49,7 +49,8 @@ impl LogicalUnit for NodeRemove {
         if state.master == Some(node.uuid) {
             let text = "Node is the master node, failover to another node is required";
             let plain = format!(
-                "node {name} is the master; first run `gnt-cluster master-failover` on another master candidate"
+                "node {name} is the master; first run `gnt-cluster master-failover` on another \
+                 master candidate"
             );
             return refuse(text, plain);
         }

@@ -171,7 +171,10 @@ impl Moves<'_> {
             && state.last_transition(instance.uuid).is_some_and(|last| last.state.is_some());
         let always_fails_over = guest::cluster(state)
             .is_ok_and(|cluster| instance.beparams.apply_to(&cluster.beparams).always_failover);
-        let may_fail_over = |op: &OpCode| matches!(op, OpCode::InstanceMigrate(op) if op.allow_failover || always_fails_over);
+        let may_fail_over = |op: &OpCode| match op {
+            OpCode::InstanceMigrate(op) => op.allow_failover || always_fails_over,
+            _ => false,
+        };
         is_running && planned.ops.iter().any(may_fail_over)
     }
 
