@@ -62,7 +62,7 @@ impl Bulk {
             node: node.to_string(),
             reason: format!("the header cannot be encoded: {error}"),
         })?;
-        link.open_bulk(node, BulkOpen { kind: K::KIND.into(), header: header.into() }).await
+        link.open_bulk(node, BulkOpen::new(K::KIND, header)).await
     }
 
     /// Starts accepting transfers of kind `K`.

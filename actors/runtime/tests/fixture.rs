@@ -350,7 +350,7 @@ impl Link for LoopbackLink {
 
     fn accept_bulk(&self, _kind: &str, _acceptor: Arc<dyn BulkAcceptor>) {}
 
-    fn set_bulk_rate(&self, _rate: BulkRate) {}
+    fn set_bulk_rate(&self, _rate: Option<BulkRate>) {}
 
     fn close(&self, _grace: Duration) -> BoxFuture<'static, ()> {
         Box::pin(async {})

@@ -210,8 +210,9 @@ pub trait Link: Send + Sync + 'static {
     /// Registers the acceptor for bulk transfers of `kind`, replacing any earlier one.
     fn accept_bulk(&self, kind: &str, acceptor: Arc<dyn BulkAcceptor>);
 
-    /// Sets the total send rate for all bulk transfers of this link.
-    fn set_bulk_rate(&self, rate: BulkRate);
+    /// Limits the total rate of this link's bulk transfers, in each direction. `None` removes the
+    /// limit. It also applies to open transfers.
+    fn set_bulk_rate(&self, rate: Option<BulkRate>);
 
     /// Sends a goodbye to all peers and waits at most `grace` for it to be sent.
     fn close(&self, grace: Duration) -> BoxFuture<'static, ()>;

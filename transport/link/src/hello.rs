@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gantry_wire::{BootId, NodeId, WireName};
 use serde::{Deserialize, Serialize};
 
-use crate::bulk::BulkRefusal;
+use crate::bulk::{BulkRefusal, BulkRoute};
 use crate::contract::Features;
 use crate::identity::ClusterUuid;
 
@@ -87,6 +87,8 @@ pub(crate) struct BulkHello {
     pub(crate) kind: WireName,
     /// Encoded data for the acceptor.
     pub(crate) header: Bytes,
+    /// What should carry the data. `None` means QUIC.
+    pub(crate) route: Option<BulkRoute>,
 }
 
 /// The reply to a [`BulkHello`].
@@ -96,6 +98,21 @@ pub(crate) struct BulkReply {
     pub(crate) version: u16,
     /// `None` if the transfer is accepted.
     pub(crate) refusal: Option<BulkRefusal>,
+    /// For an accepted transfer that has asked for TCP: where to connect, or why that is
+    /// impossible.
+    pub(crate) tcp: Option<Result<TcpOffer, String>>,
+}
+
+/// The TCP port on which the receiver of a transfer waits for its opener.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TcpOffer {
+    /// The port on the address that the opener has used for QUIC.
+    pub(crate) port: u16,
+    /// The port on the address of [`BulkRoute::TcpAt`], or why there is none.
+    pub(crate) preferred_port: Option<Result<u16, String>>,
+    /// Tells the receiver which transfer a connection is for. It grants nothing without the
+    /// opener's key.
+    pub(crate) ticket: uuid::Uuid,
 }
 
 /// Returns the features that both sides support.

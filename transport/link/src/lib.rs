@@ -27,8 +27,8 @@ mod responder;
 pub mod sim;
 
 pub use bulk::{
-    BULK_FEATURE, BULK_RATE_DEFAULT, BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRateError,
-    BulkReader, BulkRefusal, BulkStream, BulkWriter,
+    BULK_FEATURE, BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRateError, BulkReader,
+    BulkRefusal, BulkRoute, BulkStream, BulkWriter, ReadBuffers,
 };
 pub use contract::{
     Certainty, Features, Inbound, Link, Peer, PeerEvent, PeerTraffic, PresentedCertificate,

@@ -177,9 +177,21 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// twenty streams per second; a longer delay holds up normal traffic after a stream error.
 pub(crate) const LANE_REOPEN_DELAY: Duration = Duration::from_millis(50);
 
-/// Size of the chunks in which bulk data is written. Smaller chunks need more calls and rate
-/// checks; larger ones make the rate bursty.
-pub(crate) const BULK_CHUNK_BYTES: usize = 64 * 1024;
+/// Size of the chunks in which bulk data passes to and from the thread of a TCP connection. Smaller
+/// chunks wake more threads; larger ones no longer fit into the CPU's cache.
+pub(crate) const BULK_CHUNK_BYTES: usize = 1024 * 1024;
+
+/// Size of the chunks for QUIC and for low rates. Smaller chunks need more calls and rate checks;
+/// larger ones make the rate bursty.
+pub(crate) const BULK_SMALL_CHUNK_BYTES: usize = 64 * 1024;
+
+/// How long an opener waits for a TCP connection. This covers one lost packet. A higher value
+/// delays transfers where a firewall drops the packets.
+pub(crate) const TCP_CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// How long an opener does not try TCP again after it has timed out. With a lower value more
+/// transfers wait for that timeout; with a higher one, a repaired network stays unused for longer.
+pub(crate) const TCP_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// How long a bulk transfer may make no progress. A slow disk sync stalls a transfer for a while,
 /// so a lower value would abort such copies; a higher one lets dead transfers hold their permits.
@@ -190,13 +202,14 @@ pub(crate) const BULK_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// busy node pauses; a higher one keeps a job, and perhaps a paused guest, waiting for a dead node.
 pub(crate) const BULK_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Timeout, per address, for a peer to accept or refuse a transfer.
+/// Timeout, per address, for a peer to accept or refuse a transfer. Setting up TCP may take as long
+/// again.
 pub(crate) const BULK_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum number of concurrent inbound transfers. A node takes part in a few migrations at once. A
-/// lower limit would reject the guests of a drained node; each transfer can use
-/// [`CONNECTION_WINDOW_BYTES`] of memory.
-pub(crate) const BULK_OPEN_MAX: usize = 32;
+/// Maximum number of concurrent inbound transfers. A migration has up to 18, and usually 6. A lower
+/// limit would reject the guests of drained nodes; each transfer can use
+/// [`CONNECTION_WINDOW_BYTES`] of memory, and a thread.
+pub(crate) const BULK_OPEN_MAX: usize = 192;
 
 /// Maximum size of a transfer's header, which shares a frame with the hello.
 pub(crate) const BULK_HEADER_BYTES_MAX: usize = 32 * 1024;
@@ -206,7 +219,7 @@ pub(crate) const BULK_HEADER_BYTES_MAX: usize = 32 * 1024;
 pub(crate) const BULK_LINGER: Duration = Duration::from_secs(5);
 
 /// Chunks in flight per direction of a simulated transfer. Matches the window of a real transfer.
-pub(crate) const SIM_BULK_CHUNKS_MAX: usize = STREAM_WINDOW_BYTES as usize / BULK_CHUNK_BYTES;
+pub(crate) const SIM_BULK_CHUNKS_MAX: usize = STREAM_WINDOW_BYTES as usize / BULK_SMALL_CHUNK_BYTES;
 
 /// Space reserved in a frame for everything but the body. The longest path and name, an id and all
 /// tokens take less than 400 bytes.

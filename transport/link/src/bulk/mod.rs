@@ -2,22 +2,26 @@
 //!
 //! Each transfer has its own connection and therefore its own flow control. The opener sends a kind
 //! and a header. The receiver has one [`BulkAcceptor`] per kind, which decides which roles may open
-//! it. A link's outgoing bulk data is limited to a [`BulkRate`].
+//! it. The data takes the [`BulkRoute`] that the opener asks for, and can be limited to a
+//! [`BulkRate`].
 //!
 //! This layer does not interpret the bytes or resume transfers. To resume, open a new transfer and
 //! put the offset in its header.
 
+mod buffers;
 mod rate;
 mod stream;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
+pub use buffers::ReadBuffers;
 use bytes::Bytes;
 use gantry_wire::{Access, ErrorChain, WireName};
 use parking_lot::RwLock;
-pub(crate) use rate::RateLimiter;
-pub use rate::{BULK_RATE_DEFAULT, BulkRate, BulkRateError};
+pub use rate::{BulkRate, BulkRateError};
+pub(crate) use rate::{Carrier, RateLimiter};
 pub use stream::{BulkReader, BulkStream, BulkWriter};
 pub(crate) use stream::{BulkSink, BulkSource};
 
@@ -34,6 +38,29 @@ pub struct BulkOpen {
     pub kind: WireName,
     /// Encoded data for the acceptor.
     pub header: Bytes,
+    /// What carries the data.
+    pub route: BulkRoute,
+}
+
+impl BulkOpen {
+    /// Creates a request whose data takes the default route.
+    #[must_use]
+    pub fn new(kind: impl Into<WireName>, header: impl Into<Bytes>) -> Self {
+        Self { kind: kind.into(), header: header.into(), route: BulkRoute::default() }
+    }
+}
+
+/// What carries the data of a transfer. QUIC opens and supervises it in any case.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BulkRoute {
+    /// The transfer's QUIC connection. It opens sooner, and suits a few bytes.
+    Quic,
+    /// TLS over TCP, to the receiver's address and port for messages. Between nodes only.
+    #[default]
+    Tcp,
+    /// TLS over TCP to another address of the receiver. If that fails, like [`Self::Tcp`].
+    TcpAt(IpAddr),
 }
 
 /// The reason why a receiver refuses a transfer.

@@ -1,27 +1,29 @@
-//! Rate limit for bulk data: a token bucket that all of a link's transfers share.
+//! Rate limit for bulk data: token buckets that all of a link's transfers share.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
-use crate::limits::{BULK_CHUNK_BYTES, BULK_STALL_TIMEOUT};
+use crate::limits::{BULK_CHUNK_BYTES, BULK_SMALL_CHUNK_BYTES, BULK_STALL_TIMEOUT};
 
-/// The default bulk rate, about a quarter of what one core can encrypt. A lower rate leaves a fast
-/// network idle during a migration. A higher rate lets copies use up the core that the network
-/// thread needs for messages.
-pub const BULK_RATE_DEFAULT: BulkRate =
+/// The rate of all data that QUIC carries. It is encrypted on the thread of the messages, so a
+/// higher rate would delay them. A lower one slows down transfers where TCP is blocked.
+const QUIC_RATE: BulkRate =
     BulkRate(NonZeroU64::new(256 * 1024 * 1024).expect("a constant above zero"));
 
 /// The lowest rate. Below it, sending one chunk for each of [`crate::limits::BULK_OPEN_MAX`]
 /// transfers would come too close to the stall timeout.
-const RATE_MIN: u64 =
-    (crate::limits::BULK_OPEN_MAX * BULK_CHUNK_BYTES) as u64 / (BULK_STALL_TIMEOUT.as_secs() / 2);
+const RATE_MIN: u64 = (crate::limits::BULK_OPEN_MAX * BULK_SMALL_CHUNK_BYTES) as u64
+    / (BULK_STALL_TIMEOUT.as_secs() / 2);
 
-/// The credit that builds up during a pause. A lower value needs a timer for every chunk. A higher
-/// value lets a burst fill the socket buffers and delay messages.
-const BURST: Duration = Duration::from_millis(2);
+/// The credit that builds up during a pause. With a lower value, a timer that fires late costs
+/// bandwidth. A higher value lets a burst fill the network's buffers and delay messages.
+const BURST: Duration = Duration::from_millis(10);
+
+/// Under a limit, a chunk is at most this fraction of a second's data, unless that is tiny.
+const CHUNKS_PER_SECOND: u64 = 1_000;
 
 /// A rate in bytes per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +72,10 @@ struct TokenBucket {
 }
 
 impl TokenBucket {
+    fn new(rate: BulkRate) -> Self {
+        Self { rate, used_until: Instant::now() }
+    }
+
     /// Reserves `bytes` and returns when they may be sent.
     fn reserve(&mut self, bytes: usize, now: Instant) -> Instant {
         let earliest = now.checked_sub(BURST).unwrap_or(now);
@@ -79,26 +85,62 @@ impl TokenBucket {
     }
 }
 
+/// What carries the data of an open transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Carrier {
+    Quic,
+    Tcp,
+}
+
 /// The rate limiter of one link.
 #[derive(Debug)]
-pub(crate) struct RateLimiter(Mutex<TokenBucket>);
+pub(crate) struct RateLimiter(Mutex<Buckets>);
+
+#[derive(Debug)]
+struct Buckets {
+    sent: Option<TokenBucket>,
+    received: Option<TokenBucket>,
+    sent_over_quic: TokenBucket,
+}
 
 impl RateLimiter {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(TokenBucket { rate: BULK_RATE_DEFAULT, used_until: Instant::now() }))
+        let sent_over_quic = TokenBucket::new(QUIC_RATE);
+        Self(Mutex::new(Buckets { sent: None, received: None, sent_over_quic }))
     }
 
-    pub(crate) fn set(&self, rate: BulkRate) {
-        self.0.lock().rate = rate;
-    }
-
-    /// Waits until `bytes` may be sent.
-    pub(crate) async fn take(&self, bytes: usize) {
-        let now = Instant::now();
-        let at = self.0.lock().reserve(bytes, now);
-        if at > now {
-            sleep_until(at).await;
+    pub(crate) fn set(&self, rate: Option<BulkRate>) {
+        let mut buckets = self.0.lock();
+        if buckets.sent.as_ref().map(|bucket| bucket.rate) != rate {
+            buckets.sent = rate.map(TokenBucket::new);
+            buckets.received = rate.map(TokenBucket::new);
         }
+    }
+
+    /// How many bytes to send at once.
+    pub(crate) fn chunk_bytes(&self, carrier: Carrier) -> usize {
+        let limit = self.0.lock().sent.as_ref().map(|bucket| bucket.rate.bytes_per_s());
+        match (carrier, limit) {
+            (Carrier::Quic, _) => BULK_SMALL_CHUNK_BYTES,
+            (Carrier::Tcp, None) => BULK_CHUNK_BYTES,
+            (Carrier::Tcp, Some(rate)) => (rate / CHUNKS_PER_SECOND)
+                .clamp(BULK_SMALL_CHUNK_BYTES as u64, BULK_CHUNK_BYTES as u64)
+                as usize,
+        }
+    }
+
+    /// Returns when `bytes` may be sent.
+    pub(crate) fn reserve_sending(&self, carrier: Carrier, bytes: usize) -> Instant {
+        let now = Instant::now();
+        let Buckets { sent, sent_over_quic, .. } = &mut *self.0.lock();
+        let buckets = sent.iter_mut().chain((carrier == Carrier::Quic).then_some(sent_over_quic));
+        buckets.map(|bucket| bucket.reserve(bytes, now)).max().unwrap_or(now)
+    }
+
+    /// Counts `bytes` that have arrived, and returns when their transfer may be read again.
+    pub(crate) fn record_received(&self, bytes: usize) -> Instant {
+        let now = Instant::now();
+        self.0.lock().received.as_mut().map_or(now, |bucket| bucket.reserve(bytes, now))
     }
 }
 
@@ -127,6 +169,26 @@ mod tests {
         let later = start + Duration::from_secs(60);
         assert_eq!(bucket.reserve(MIB, later), later);
         assert_eq!(bucket.reserve(MIB, later), later + Duration::from_secs(1) - BURST);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_limit_only_quic_is_slowed_down() {
+        let limiter = RateLimiter::new();
+        let delay = |carrier| {
+            limiter.reserve_sending(carrier, 256 * MIB);
+            limiter.reserve_sending(carrier, 1) - Instant::now()
+        };
+        assert_eq!([Carrier::Tcp, Carrier::Quic].map(delay), [0, 1].map(Duration::from_secs));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn setting_the_same_rate_again_gives_no_credit() {
+        let limiter = RateLimiter::new();
+        let rate = BulkRate::new(MIB as u64).ok();
+        limiter.set(rate);
+        limiter.record_received(MIB);
+        limiter.set(rate);
+        assert_eq!(limiter.record_received(1) - Instant::now(), Duration::from_secs(1));
     }
 
     #[test]

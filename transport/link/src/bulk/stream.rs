@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{BulkError, RateLimiter};
-use crate::limits::{BULK_CHUNK_BYTES, BULK_STALL_TIMEOUT};
+use super::{BulkError, Carrier, RateLimiter};
+use crate::limits::BULK_STALL_TIMEOUT;
 
 /// A link's write half. If it is dropped without [`BulkSink::finish`], the other end sees an
 /// aborted transfer.
@@ -34,6 +34,9 @@ pub struct BulkStream {
     pub writer: BulkWriter,
     /// The half that receives from the other end.
     pub reader: BulkReader,
+    /// For the opener: what has failed and what carries the data instead, if the route is not the
+    /// one that it has asked for.
+    pub fallback_reason: Option<String>,
 }
 
 impl BulkStream {
@@ -41,9 +44,16 @@ impl BulkStream {
         sink: impl BulkSink + 'static,
         source: impl BulkSource + 'static,
         limiter: Arc<RateLimiter>,
+        carrier: Carrier,
     ) -> Self {
-        let writer = BulkWriter { sink: Box::new(sink), limiter, is_finished: false };
-        Self { writer, reader: BulkReader { source: Box::new(source), is_finished: false } }
+        let reader = BulkReader {
+            source: Box::new(source),
+            limiter: Arc::clone(&limiter),
+            next_read: Instant::now(),
+            is_finished: false,
+        };
+        let writer = BulkWriter { sink: Box::new(sink), limiter, carrier, is_finished: false };
+        Self { writer, reader, fallback_reason: None }
     }
 }
 
@@ -51,6 +61,7 @@ impl BulkStream {
 pub struct BulkWriter {
     sink: Box<dyn BulkSink>,
     limiter: Arc<RateLimiter>,
+    carrier: Carrier,
     is_finished: bool,
 }
 
@@ -71,8 +82,8 @@ impl BulkWriter {
             return Err(BulkError::Finished);
         }
         while !bytes.is_empty() {
-            let chunk = bytes.split_to(bytes.len().min(BULK_CHUNK_BYTES));
-            self.limiter.take(chunk.len()).await;
+            let chunk = bytes.split_to(bytes.len().min(self.limiter.chunk_bytes(self.carrier)));
+            wait_until(self.limiter.reserve_sending(self.carrier, chunk.len())).await;
             with_stall_timeout(self.sink.write(chunk)).await?;
         }
         Ok(())
@@ -95,6 +106,10 @@ impl BulkWriter {
 /// The receiving half of a [`BulkStream`].
 pub struct BulkReader {
     source: Box<dyn BulkSource>,
+    limiter: Arc<RateLimiter>,
+    /// The rate limit delays the next read, not the last one, so that a canceled read loses
+    /// nothing.
+    next_read: Instant,
     is_finished: bool,
 }
 
@@ -111,6 +126,7 @@ impl BulkReader {
     /// [`BulkError::Interrupted`] if the transfer was interrupted, [`BulkError::Idle`] if no data
     /// arrives in time.
     pub async fn read(&mut self) -> Result<Option<Bytes>, BulkError> {
+        wait_until(self.next_read).await;
         with_stall_timeout(self.read_without_timeout()).await
     }
 
@@ -123,9 +139,13 @@ impl BulkReader {
         if self.is_finished {
             return Ok(None);
         }
-        let read = self.source.read().await;
-        self.is_finished = matches!(read, Ok(None));
-        read
+        wait_until(self.next_read).await;
+        let read = self.source.read().await?;
+        match &read {
+            Some(bytes) => self.next_read = self.limiter.record_received(bytes.len()),
+            None => self.is_finished = true,
+        }
+        Ok(read)
     }
 }
 
@@ -134,4 +154,11 @@ async fn with_stall_timeout<T>(
 ) -> Result<T, BulkError> {
     const TIMEOUT_MS: u64 = Duration::as_millis(&BULK_STALL_TIMEOUT) as u64;
     timeout(BULK_STALL_TIMEOUT, io).await.unwrap_or(Err(BulkError::Idle { ms: TIMEOUT_MS }))
+}
+
+/// Unlike a timer, this does not wait for the next tick if the time has come.
+async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        sleep_until(time).await;
+    }
 }

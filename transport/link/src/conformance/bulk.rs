@@ -8,8 +8,10 @@ use gantry_wire::{Access, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{GRACE, LinkFixture, Pair, assert_within, with_timeout};
-use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRefusal, BulkStream};
+use super::{GRACE, LinkFixture, assert_within, with_timeout};
+use crate::bulk::{
+    BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRefusal, BulkRoute, BulkStream,
+};
 use crate::contract::{Link, Peer};
 use crate::limits::{BULK_IDLE_TIMEOUT, BULK_OPEN_MAX};
 
@@ -18,14 +20,25 @@ const MIB: usize = 1024 * 1024;
 /// A rate, in bytes per second, that keeps a transfer running while the test does other things.
 const SLOW_RATE: u64 = 4 * MIB as u64;
 
-/// Runs all bulk checks, each with its own nodes, numbered from `first`.
+/// Runs all bulk checks for both routes, each with its own nodes, numbered from `first`.
 pub(super) async fn check(fixture: &dyn LinkFixture, first: usize) {
-    bytes_arrive_in_both_directions(&Pair::start(fixture, first).await).await;
-    check_refusals(&Pair::start(fixture, first + 2).await).await;
-    messages_are_not_delayed_and_the_rate_is_kept(&Pair::start(fixture, first + 4).await).await;
-    check_aborted_transfers(&Pair::start(fixture, first + 6).await).await;
-    check_crashed_peer(&Pair::start(fixture, first + 8).await).await;
-    check_open_transfer_limit(&Pair::start(fixture, first + 10).await).await;
+    tokio::join!(
+        check_route(fixture, first, BulkRoute::Quic),
+        check_route(fixture, first + 20, BulkRoute::Tcp),
+    );
+}
+
+async fn check_route(fixture: &dyn LinkFixture, first: usize, route: BulkRoute) {
+    let pair =
+        async |n: usize| Pair { nodes: super::Pair::start(fixture, first + 2 * n).await, route };
+    bytes_arrive_in_both_directions(&pair(0).await).await;
+    check_refusals(&pair(1).await).await;
+    messages_are_not_delayed_and_the_rate_is_kept(&pair(2).await).await;
+    check_aborted_transfers(&pair(3).await).await;
+    check_crashed_peer(&pair(4).await).await;
+    check_open_transfer_limit(&pair(5).await).await;
+    the_receiver_limits_the_rate_too(&pair(6).await).await;
+    a_reader_that_has_gone_can_still_answer(&pair(7).await).await;
 }
 
 /// Passes each transfer to the test, and declines those with the header `no`.
@@ -62,8 +75,22 @@ pub fn accept_transfers(link: &dyn Link, kind: &str, access: Access) -> Transfer
     receiver
 }
 
+/// Two nodes, and the route that their transfers ask for.
+struct Pair<'a> {
+    nodes: super::Pair<'a>,
+    route: BulkRoute,
+}
+
+impl<'a> std::ops::Deref for Pair<'a> {
+    type Target = super::Pair<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.nodes
+    }
+}
+
 async fn open(pair: &Pair<'_>, kind: &'static str, header: &'static str) -> OpenResult {
-    let open = BulkOpen { kind: kind.into(), header: header.into() };
+    let open = BulkOpen { route: pair.route, ..BulkOpen::new(kind, header) };
     with_timeout("a bulk transfer to open", pair.a.open_bulk(pair.b_id(), open)).await
 }
 
@@ -73,6 +100,7 @@ type OpenResult = Result<BulkStream, BulkError>;
 async fn open_both_ends(pair: &Pair<'_>, header: &'static str) -> (BulkStream, BulkStream) {
     let mut incoming = accept_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let ours = open(pair, "volume", header).await.expect("it is taken");
+    assert_eq!(ours.fallback_reason, None);
     let (from, received_header, theirs) =
         with_timeout("the transfer at b", incoming.recv()).await.expect("it came");
     assert_eq!((from, received_header), (pair.a_id(), Bytes::from_static(header.as_bytes())));
@@ -125,10 +153,10 @@ async fn check_refusals(pair: &Pair<'_>) {
     let kind = "log".to_owned();
     assert_eq!(forbidden, refused(BulkRefusal::Forbidden { role, kind }));
     let unknown_node = NodeId(uuid::Uuid::from_u128(0xdead));
-    let request = BulkOpen { kind: "volume".into(), header: Bytes::new() };
+    let request = BulkOpen::new("volume", Bytes::new());
     let unreachable = pair.a.open_bulk(unknown_node, request).await.expect_err("not known");
     assert!(matches!(unreachable, BulkError::Unreachable { .. }), "{unreachable}");
-    let large = BulkOpen { kind: "volume".into(), header: vec![0; MIB].into() };
+    let large = BulkOpen::new("volume", vec![0; MIB]);
     let large = pair.a.open_bulk(pair.b_id(), large).await.expect_err("too large");
     assert_eq!(large, BulkError::HeaderTooLarge { bytes: MIB });
     assert!(pair.echo(b"after").await.is_ok(), "messages are unaffected");
@@ -136,7 +164,7 @@ async fn check_refusals(pair: &Pair<'_>) {
 
 async fn messages_are_not_delayed_and_the_rate_is_kept(pair: &Pair<'_>) {
     const BYTES: usize = 3 * MIB;
-    pair.a.set_bulk_rate(BulkRate::new(SLOW_RATE).expect("fast enough"));
+    pair.a.set_bulk_rate(Some(BulkRate::new(SLOW_RATE).expect("fast enough")));
     let (mut ours, mut theirs) = open_both_ends(pair, "").await;
     pair.echo(b"connect").await.expect("connects");
     let start = Instant::now();
@@ -160,6 +188,32 @@ async fn messages_are_not_delayed_and_the_rate_is_kept(pair: &Pair<'_>) {
     let took = start.elapsed();
     // The first chunk and one burst are sent without delay.
     assert!(took >= at_rate * 9 / 10, "faster than its rate: {took:?} for {at_rate:?}");
+}
+
+async fn the_receiver_limits_the_rate_too(pair: &Pair<'_>) {
+    const BYTES: usize = 6 * MIB;
+    pair.b.set_bulk_rate(Some(BulkRate::new(SLOW_RATE).expect("fast enough")));
+    let (mut ours, mut theirs) = open_both_ends(pair, "").await;
+    let start = Instant::now();
+    let send = async {
+        ours.writer.write(vec![1; BYTES].into()).await?;
+        ours.writer.finish().await
+    };
+    let (sent, received) = tokio::join!(send, read_all(&mut theirs));
+    assert_eq!((sent, received.map(|data| data.len())), (Ok(()), Ok(BYTES)));
+    // The last chunk is not waited for.
+    assert!(start.elapsed() >= Duration::from_secs(1), "too fast: {:?}", start.elapsed());
+}
+
+/// The target of a migration says in this way why it has rejected the guest.
+async fn a_reader_that_has_gone_can_still_answer(pair: &Pair<'_>) {
+    let (mut ours, BulkStream { mut writer, reader, .. }) = open_both_ends(pair, "").await;
+    drop(reader);
+    let write = async { while ours.writer.write(vec![0; MIB].into()).await.is_ok() {} };
+    with_timeout("a write to an aborted transfer", write).await;
+    writer.write(Bytes::from_static(b"why")).await.expect("it takes the reason");
+    let (finished, reason) = tokio::join!(writer.finish(), read_all(&mut ours));
+    assert_eq!((finished, reason), (Ok(()), Ok(b"why".to_vec())));
 }
 
 fn is_interrupted(result: &Result<Vec<u8>, BulkError>) -> bool {

@@ -1,9 +1,10 @@
-//! Bulk transfers over QUIC. Each transfer has its own connection.
+//! Bulk transfers. Each has its own QUIC connection, which carries its data unless [`tcp`] does.
 //!
 //! ```text
 //! opener    dials, opens one stream, sends a bulk hello (kind, header) ─────▶  acceptor
 //!           ◀──── reply: accepted, or refused with a reason
-//!           then raw bytes in both directions on that stream; each side finishes its send half
+//!           if the reply offers TCP: connects, and sends one byte that says whether that worked
+//!           then raw bytes in both directions, on TCP or else on that stream
 //!           the opener closes the connection when it has dropped both halves
 //! ```
 
@@ -13,9 +14,10 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, maybe_done};
 use gantry_wire::NodeId;
-use quinn::{ConnectionError, ReadError, RecvStream, SendStream, StoppedError, WriteError};
+use quinn::{ConnectionError, RecvStream, SendStream, WriteError};
+use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
@@ -24,21 +26,23 @@ use super::handshake::{Rejection, identify, peer_certificate, remote_addr};
 use super::hub::Hub;
 use super::lane::read_frame;
 use super::socket::Purpose;
+use super::tcp;
 use super::tls::server_name;
-use super::transfers::BulkConnection;
+use super::transfers::{BulkConnection, aborted_by_peer};
 use crate::bulk::{
-    BULK_FEATURE, BulkError, BulkOpen, BulkRefusal, BulkSink, BulkSource, BulkStream, check_header,
+    BULK_FEATURE, BulkError, BulkOpen, BulkRefusal, BulkRoute, BulkSink, BulkSource, BulkStream,
+    Carrier, check_header,
 };
 use crate::contract::Peer;
 use crate::frame::{Frame, FrameReader, UNAUTHENTICATED_FRAME_BYTES_MAX};
 use crate::hello::{
-    BulkHello, BulkReply, PROTOCOL_VERSIONS, common_features, newest_common_version,
+    BulkHello, BulkReply, PROTOCOL_VERSIONS, TcpOffer, common_features, newest_common_version,
 };
 use crate::limits::{BULK_LINGER, BULK_OPEN_MAX, BULK_OPEN_TIMEOUT, READ_CHUNK_BYTES};
 
 /// A running transfer. Its connection is closed when both stream halves are dropped.
-struct Transfer {
-    bulk: Arc<BulkConnection>,
+pub(super) struct Transfer {
+    pub(super) bulk: Arc<BulkConnection>,
     hub: Weak<Hub>,
     id: u64,
     is_opener: bool,
@@ -68,6 +72,11 @@ impl Transfer {
         })
     }
 
+    /// Records that the peer's data has been read to the end.
+    pub(super) fn mark_read(&self) {
+        self.read_all.store(true, Ordering::Relaxed);
+    }
+
     fn close(&self) {
         let code = if self.read_all.load(Ordering::Relaxed) {
             CloseCode::BulkDone
@@ -75,21 +84,6 @@ impl Transfer {
             CloseCode::BulkAborted
         };
         self.bulk.connection.close(code.number(), b"the transfer has ended");
-    }
-
-    /// Converts the loss of the connection into the error for the reader or writer.
-    fn connection_lost_error(&self, cause: &ConnectionError) -> BulkError {
-        match (cause, self.bulk.abort_reason()) {
-            (ConnectionError::ApplicationClosed(close), _)
-                if CloseCode::from_number(close.error_code) == Some(CloseCode::BulkAborted) =>
-            {
-                aborted_by_peer()
-            }
-            (ConnectionError::LocallyClosed, Some(reason)) => {
-                BulkError::Interrupted { reason: reason.to_owned() }
-            }
-            (other, _) => BulkError::Interrupted { reason: other.to_string() },
-        }
     }
 }
 
@@ -108,6 +102,19 @@ impl Drop for Transfer {
         });
     }
 }
+
+/// A transfer that its receiver has accepted, with its QUIC stream.
+pub(super) struct Accepted {
+    pub(super) transfer: Arc<Transfer>,
+    pub(super) send: SendStream,
+    pub(super) recv: RecvStream,
+    /// Data that arrived together with the hello or its reply.
+    rest: Bytes,
+}
+
+/// The opener's answers to an offer of TCP.
+const USES_QUIC: u8 = 0;
+const USES_TCP: u8 = 1;
 
 // ---- opening ------------------------------------------------------------------------------
 
@@ -129,7 +136,10 @@ pub(super) async fn open(
     let mut failure = "it has no address".to_owned();
     for addr in addrs {
         match timeout(BULK_OPEN_TIMEOUT, open_at(&hub, addr, node, &open)).await {
-            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Ok((accepted, offer))) => {
+                let opened = choose_carrier(&hub, accepted, open.route, offer).await;
+                return opened.map_err(|error| unreachable(format!("{addr}: {error}")));
+            }
             Ok(Err(OpenError::Refused(reason))) => {
                 return Err(BulkError::Refused { node: node.to_string(), reason });
             }
@@ -156,7 +166,7 @@ async fn open_at(
     addr: SocketAddr,
     node: NodeId,
     open: &BulkOpen,
-) -> Result<BulkStream, OpenError> {
+) -> Result<(Accepted, Option<Result<TcpOffer, String>>), OpenError> {
     let unreachable = |reason: &str| OpenError::Unreachable(reason.to_owned());
     let endpoint = hub.endpoint().ok_or_else(|| unreachable("the link is closed"))?;
     let (config, tls) = hub.client_config(Purpose::Transfer);
@@ -175,6 +185,7 @@ async fn open_at(
         features: vec![BULK_FEATURE.to_owned()],
         kind: open.kind.clone(),
         header: open.header.clone(),
+        route: Some(open.route),
     };
     send.write_chunk(Frame::Bulk(hello).to_bytes()?).await?;
     let mut reader = FrameReader::new(UNAUTHENTICATED_FRAME_BYTES_MAX);
@@ -195,7 +206,35 @@ async fn open_at(
         return Err(OpenError::Refused(reason));
     }
     let transfer = Transfer::begin(hub, BulkConnection::new(connection, tls), None);
-    Ok(make_stream(hub, &transfer, send, recv, reader.into_rest()))
+    Ok((Accepted { transfer, send, recv, rest: reader.into_rest() }, reply.tcp))
+}
+
+/// Tries the TCP port that the receiver offers, and tells it what carries the data.
+async fn choose_carrier(
+    hub: &Hub,
+    mut accepted: Accepted,
+    route: BulkRoute,
+    offer: Option<Result<TcpOffer, String>>,
+) -> Result<BulkStream, WriteError> {
+    let mut failures = Vec::new();
+    let mut connection = None;
+    match offer {
+        None => {}
+        Some(Err(reason)) => failures.push(reason),
+        Some(Ok(offer)) => {
+            let bulk = &accepted.transfer.bulk;
+            connection = hub.tcp_dialer.connect(bulk, route, offer, &mut failures).await;
+            let answer = if connection.is_some() { USES_TCP } else { USES_QUIC };
+            accepted.send.write_all(&[answer]).await?;
+        }
+    }
+    let ip = remote_addr(&accepted.transfer.bulk.connection).ip();
+    let (stream, carrier) = match connection {
+        Some(connection) => (connection.into_stream(hub, accepted), "TCP"),
+        None => (make_quic_stream(hub, accepted), "QUIC, which is slower,"),
+    };
+    let describe = || format!("{}; {carrier} to {ip} is used instead", failures.join("; "));
+    Ok(BulkStream { fallback_reason: (!failures.is_empty()).then(describe), ..stream })
 }
 
 // ---- accepting ----------------------------------------------------------------------------
@@ -225,21 +264,33 @@ pub(super) async fn accept(
     let boot = hello.boot;
     let local_user = None;
     let peer = Peer { node, role, boot, addr, version, features, certificate, local_user };
-    let open = BulkOpen { kind: hello.kind, header: hello.header };
+    let route = hello.route.unwrap_or(BulkRoute::Quic);
+    let open = BulkOpen { kind: hello.kind, header: hello.header, route };
     let admitted = hub.acceptors.admit(&peer, &open).and_then(|acceptor| {
         let permit =
             hub.try_acquire_bulk_permit().ok_or(BulkRefusal::Busy { open: BULK_OPEN_MAX })?;
         Ok((acceptor, permit))
     });
     let refusal = admitted.as_ref().err().cloned();
-    let reply = Frame::BulkReply(BulkReply { version, refusal }).to_bytes();
+    let wants_tcp = admitted.is_ok() && route != BulkRoute::Quic;
+    let expected = wants_tcp.then(|| hub.tcp_listeners.expect(hub, &bulk, role, route));
+    let tcp = expected
+        .as_ref()
+        .map(|expected| expected.as_ref().map(tcp::Expected::offer).map_err(String::clone));
+    let reply = Frame::BulkReply(BulkReply { version, refusal, tcp }).to_bytes();
     let lost = |_| refuse("connection lost before the reply");
     send.write_chunk(reply.expect("a reply is small")).await.map_err(lost)?;
     match admitted {
         Ok((acceptor, permit)) => {
             let transfer = Transfer::begin(hub, bulk, Some(permit));
-            let stream = make_stream(hub, &transfer, send, recv, rest);
-            acceptor.accept(&peer, open.header, stream);
+            let accepted = Accepted { transfer, send, recv, rest };
+            let stream = match expected {
+                Some(Ok(expected)) => await_carrier(hub, accepted, expected).await,
+                None | Some(Err(_)) => Some(make_quic_stream(hub, accepted)),
+            };
+            if let Some(stream) = stream {
+                acceptor.accept(&peer, open.header, stream);
+            }
         }
         Err(reason) => {
             tracing::warn!(peer = %node, %role, kind = %open.kind, %reason, "bulk data refused");
@@ -260,18 +311,46 @@ pub(super) async fn accept(
     Ok(())
 }
 
+/// Waits until the opener has said what carries the data, and for its TCP connection if that does.
+/// Returns `None` if the transfer has ended meanwhile.
+async fn await_carrier(
+    hub: &Hub,
+    mut accepted: Accepted,
+    expected: tcp::Expected,
+) -> Option<BulkStream> {
+    let connection = async {
+        let mut answered = std::pin::pin!(accepted.recv.read_u8());
+        // The opener answers only after the handshake, which needs this end.
+        let mut connecting = std::pin::pin!(maybe_done(expected.accept()));
+        let answered = tokio::select! {
+            biased;
+            answered = &mut answered => answered,
+            () = &mut connecting => answered.await,
+        };
+        if answered.map_err(|error| error.to_string())? != USES_TCP {
+            return Ok(None);
+        }
+        connecting.as_mut().await;
+        connecting.take_output().transpose()
+    };
+    let connection = timeout(2 * BULK_OPEN_TIMEOUT, connection).await;
+    match connection.unwrap_or_else(|_| Err("the opener did not connect in time".to_owned())) {
+        Ok(Some(connection)) => Some(connection.into_stream(hub, accepted)),
+        Ok(None) => Some(make_quic_stream(hub, accepted)),
+        Err(reason) => {
+            tracing::debug!(reason, "a transfer has ended before its first byte");
+            accepted.transfer.bulk.abort(CloseCode::BulkAborted, &reason, &reason);
+            None
+        }
+    }
+}
+
 // ---- stream halves ------------------------------------------------------------------------
 
-fn make_stream(
-    hub: &Hub,
-    transfer: &Arc<Transfer>,
-    send: SendStream,
-    recv: RecvStream,
-    rest: Bytes,
-) -> BulkStream {
+fn make_quic_stream(hub: &Hub, Accepted { transfer, send, recv, rest }: Accepted) -> BulkStream {
     let sink = QuicSink { send, is_finished: false, transfer: transfer.clone() };
-    let source = QuicSource { recv, rest, is_at_end: false, transfer: transfer.clone() };
-    BulkStream::new(sink, source, hub.bulk_limiter.clone())
+    let source = QuicSource { recv, rest, is_at_end: false, transfer };
+    BulkStream::new(sink, source, hub.bulk_limiter.clone(), Carrier::Quic)
 }
 
 struct QuicSink {
@@ -285,7 +364,7 @@ impl BulkSink for QuicSink {
         async move {
             self.send.write_chunk(chunk).await.map_err(|error| match error {
                 WriteError::Stopped(_) => aborted_by_peer(),
-                WriteError::ConnectionLost(cause) => self.transfer.connection_lost_error(&cause),
+                WriteError::ConnectionLost(cause) => self.transfer.bulk.lost_error(&cause),
                 WriteError::ClosedStream => BulkError::Finished,
                 other => BulkError::Interrupted { reason: other.to_string() },
             })
@@ -297,20 +376,7 @@ impl BulkSink for QuicSink {
         async move {
             self.send.finish().map_err(|_| BulkError::Finished)?;
             self.is_finished = true;
-            match self.send.stopped().await {
-                Ok(None) => Ok(()),
-                Ok(Some(_)) => Err(aborted_by_peer()),
-                // The peer read everything and closed before its acknowledgement was sent.
-                Err(StoppedError::ConnectionLost(ConnectionError::ApplicationClosed(close)))
-                    if CloseCode::from_number(close.error_code) == Some(CloseCode::BulkDone) =>
-                {
-                    Ok(())
-                }
-                Err(StoppedError::ConnectionLost(cause)) => {
-                    Err(self.transfer.connection_lost_error(&cause))
-                }
-                Err(other) => Err(BulkError::Interrupted { reason: other.to_string() }),
-            }
+            self.transfer.bulk.check_delivered(self.send.stopped().await)
         }
         .boxed()
     }
@@ -327,7 +393,6 @@ impl Drop for QuicSink {
 
 struct QuicSource {
     recv: RecvStream,
-    /// Data that arrived together with the hello or its reply.
     rest: Bytes,
     is_at_end: bool,
     transfer: Arc<Transfer>,
@@ -343,14 +408,10 @@ impl BulkSource for QuicSource {
                 Ok(Some(chunk)) => Ok(Some(chunk.bytes)),
                 Ok(None) => {
                     self.is_at_end = true;
-                    self.transfer.read_all.store(true, Ordering::Relaxed);
+                    self.transfer.mark_read();
                     Ok(None)
                 }
-                Err(ReadError::Reset(_)) => Err(aborted_by_peer()),
-                Err(ReadError::ConnectionLost(cause)) => {
-                    Err(self.transfer.connection_lost_error(&cause))
-                }
-                Err(other) => Err(BulkError::Interrupted { reason: other.to_string() }),
+                Err(error) => Err(self.transfer.bulk.read_error(error)),
             }
         }
         .boxed()
@@ -363,8 +424,4 @@ impl Drop for QuicSource {
             drop(self.recv.stop(CloseCode::BulkAborted.number()));
         }
     }
-}
-
-fn aborted_by_peer() -> BulkError {
-    BulkError::Interrupted { reason: "the other end aborted it".to_owned() }
 }

@@ -25,6 +25,7 @@ use super::session::Session;
 use super::slots::{Claim, Slot, SlotPool, claims_for_addr};
 use super::socket::{Purpose, transport_config};
 use super::tasks::Tasks;
+use super::tcp::{Dialer, Listeners};
 use super::tls::Tls;
 use super::transfers::Transfers;
 use crate::bulk::{Acceptors, RateLimiter};
@@ -69,6 +70,8 @@ pub(super) struct Hub {
     pub(super) bulk_limiter: Arc<RateLimiter>,
     bulk_permits: Arc<Semaphore>,
     pub(super) transfers: Transfers,
+    pub(super) tcp_listeners: Listeners,
+    pub(super) tcp_dialer: Dialer,
 }
 
 /// The arguments of [`Hub::new`].
@@ -118,6 +121,8 @@ impl Hub {
             bulk_limiter: Arc::new(RateLimiter::new()),
             bulk_permits: Arc::new(Semaphore::new(BULK_OPEN_MAX)),
             transfers: Transfers::default(),
+            tcp_listeners: Listeners::default(),
+            tcp_dialer: Dialer::default(),
         }
     }
 

@@ -444,7 +444,7 @@ impl Link for QuicLink {
         self.hub.acceptors.set(kind, acceptor);
     }
 
-    fn set_bulk_rate(&self, rate: BulkRate) {
+    fn set_bulk_rate(&self, rate: Option<BulkRate>) {
         self.hub.bulk_limiter.set(rate);
     }
 

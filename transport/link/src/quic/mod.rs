@@ -1,9 +1,10 @@
 //! The link over QUIC with mutual TLS.
 //!
 //! Each pair of peers shares one connection, used in both directions. It carries two lanes (control
-//! and user), which are long-lived streams of frames. Each bulk transfer has its own connection.
+//! and user), which are long-lived streams of frames. Each bulk transfer has its own connection,
+//! and usually a TCP connection for its data.
 //!
-//! All network I/O runs on one thread, either dedicated or shared with the control actors. The
+//! All I/O of QUIC runs on one thread, either dedicated or shared with the control actors. The
 //! methods of [`QuicLink`] may be called from any thread. The link neither interprets nor
 //! authorizes messages.
 
@@ -22,6 +23,7 @@ mod session;
 mod slots;
 mod socket;
 mod tasks;
+mod tcp;
 mod tie_break;
 mod timer;
 mod tls;

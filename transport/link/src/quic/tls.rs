@@ -73,6 +73,9 @@ pub(super) struct Tls {
     pub(super) client: Arc<QuicClientConfig>,
     /// Only nodes accept connections.
     pub(super) server: Option<Arc<QuicServerConfig>>,
+    /// The same configurations, for the TCP connections of bulk transfers.
+    pub(super) tcp_client: Arc<rustls::ClientConfig>,
+    pub(super) tcp_server: Option<Arc<rustls::ServerConfig>>,
     /// The chain that this end presents. Empty for a joiner.
     own_chain: Vec<CertificateDer<'static>>,
     trust: Option<Trust>,
@@ -87,9 +90,15 @@ impl Tls {
             }
             LinkIdentity::Joiner { .. } => (Vec::new(), None),
         };
+        let tcp_client = build_client_config(identity, &provider)?;
+        let tcp_server = build_server_config(identity, &provider)?;
+        let client = QuicClientConfig::try_from(Arc::clone(&tcp_client));
+        let server = tcp_server.clone().map(QuicServerConfig::try_from).transpose();
         Ok(Self {
-            client: build_client_config(identity, &provider)?,
-            server: build_server_config(identity, &provider)?,
+            client: Arc::new(client.map_err(|_| TlsError::CipherSuite)?),
+            server: server.map_err(|_| TlsError::CipherSuite)?.map(Arc::new),
+            tcp_client,
+            tcp_server,
             own_chain,
             trust,
         })
@@ -138,7 +147,7 @@ pub(super) fn server_name(expected: Option<NodeId>) -> String {
 fn build_client_config(
     identity: &LinkIdentity,
     provider: &Arc<CryptoProvider>,
-) -> Result<Arc<QuicClientConfig>, TlsError> {
+) -> Result<Arc<rustls::ClientConfig>, TlsError> {
     let builder = rustls::ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(TlsError::Rustls)?
@@ -153,13 +162,13 @@ fn build_client_config(
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
-    QuicClientConfig::try_from(config).map(Arc::new).map_err(|_| TlsError::CipherSuite)
+    Ok(Arc::new(config))
 }
 
 fn build_server_config(
     identity: &LinkIdentity,
     provider: &Arc<CryptoProvider>,
-) -> Result<Option<Arc<QuicServerConfig>>, TlsError> {
+) -> Result<Option<Arc<rustls::ServerConfig>>, TlsError> {
     let LinkIdentity::Certified { credentials, .. } = identity else { return Ok(None) };
     if !credentials.name().is_node() {
         return Ok(None);
@@ -173,7 +182,7 @@ fn build_server_config(
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    let config = QuicServerConfig::try_from(config).map_err(|_| TlsError::CipherSuite)?;
+
     Ok(Some(Arc::new(config)))
 }
 

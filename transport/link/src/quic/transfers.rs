@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use quinn::{ConnectionError, ReadError, StoppedError, VarInt};
 
 use super::close_code::CloseCode;
 use super::tls::Tls;
+use crate::bulk::BulkError;
 
 /// The connection of one transfer, shared by the registry and the transfer's stream halves.
 pub(super) struct BulkConnection {
@@ -28,10 +30,53 @@ impl BulkConnection {
         self.connection.close(code.number(), message.as_bytes());
     }
 
-    /// The reason passed to [`BulkConnection::abort`], if it was called.
-    pub(super) fn abort_reason(&self) -> Option<&str> {
-        self.abort_reason.get().map(String::as_str)
+    /// Converts the loss of the connection into the error for the reader or writer.
+    pub(super) fn lost_error(&self, cause: &ConnectionError) -> BulkError {
+        match (cause, self.abort_reason.get()) {
+            (ConnectionError::ApplicationClosed(close), _)
+                if CloseCode::from_number(close.error_code) == Some(CloseCode::BulkAborted) =>
+            {
+                aborted_by_peer()
+            }
+            (ConnectionError::LocallyClosed, Some(reason)) => {
+                BulkError::Interrupted { reason: reason.clone() }
+            }
+            (other, _) => BulkError::Interrupted { reason: other.to_string() },
+        }
     }
+
+    /// Converts the failure of a read from the transfer's stream.
+    pub(super) fn read_error(&self, error: ReadError) -> BulkError {
+        match error {
+            ReadError::Reset(_) => aborted_by_peer(),
+            ReadError::ConnectionLost(cause) => self.lost_error(&cause),
+            other => BulkError::Interrupted { reason: other.to_string() },
+        }
+    }
+
+    /// Tells from the end of the transfer's sending stream whether all data has arrived.
+    pub(super) fn check_delivered(
+        &self,
+        stopped: Result<Option<VarInt>, StoppedError>,
+    ) -> Result<(), BulkError> {
+        let is_done = |code| CloseCode::from_number(code) == Some(CloseCode::BulkDone);
+        match stopped {
+            Ok(code) if code.is_none_or(is_done) => Ok(()),
+            Ok(_) => Err(aborted_by_peer()),
+            // The peer read everything and closed before its acknowledgement was sent.
+            Err(StoppedError::ConnectionLost(ConnectionError::ApplicationClosed(close)))
+                if is_done(close.error_code) =>
+            {
+                Ok(())
+            }
+            Err(StoppedError::ConnectionLost(cause)) => Err(self.lost_error(&cause)),
+            Err(other) => Err(BulkError::Interrupted { reason: other.to_string() }),
+        }
+    }
+}
+
+pub(super) fn aborted_by_peer() -> BulkError {
+    BulkError::Interrupted { reason: "the other end aborted it".to_owned() }
 }
 
 /// The connections of all running transfers.

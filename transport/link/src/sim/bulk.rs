@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::state::{NetworkState, NodePair};
 use super::{Shared, SimNetwork};
 use crate::bulk::{
-    BulkError, BulkOpen, BulkRefusal, BulkSink, BulkSource, BulkStream, check_header,
+    BulkError, BulkOpen, BulkRefusal, BulkSink, BulkSource, BulkStream, Carrier, check_header,
 };
 use crate::limits::{BULK_IDLE_TIMEOUT, BULK_OPEN_MAX, SIM_BULK_CHUNKS_MAX};
 
@@ -241,6 +241,7 @@ pub(super) async fn open(
         SimSink { ends: their_ends.clone(), queue: back_sink },
         SimSource { ends: their_ends, queue: back_source, _permit: Some(permit) },
         limiter,
+        Carrier::Quic,
     );
     acceptor.accept(&from, open.header, theirs);
     let ours = network.with_state(|state, _| {
@@ -251,5 +252,6 @@ pub(super) async fn open(
         SimSink { ends: ends.clone(), queue: sink },
         SimSource { ends, queue: source, _permit: None },
         limiter,
+        Carrier::Quic,
     ))
 }

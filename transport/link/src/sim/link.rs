@@ -180,7 +180,7 @@ impl Link for SimLink {
         }
     }
 
-    fn set_bulk_rate(&self, rate: BulkRate) {
+    fn set_bulk_rate(&self, rate: Option<BulkRate>) {
         self.with_process(|process| process.bulk_limiter.set(rate));
     }
 

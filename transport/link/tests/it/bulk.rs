@@ -8,7 +8,7 @@ use gantry_link::conformance::{
     Recorder, TransferReceiver, accept_transfers, await_event, envelope,
 };
 use gantry_link::sim::{SimConfig, SimLink, SimNetwork};
-use gantry_link::{BulkError, BulkOpen, BulkRefusal, BulkStream, Link, PeerEvent};
+use gantry_link::{BulkError, BulkOpen, BulkRefusal, BulkRoute, BulkStream, Link, PeerEvent};
 use gantry_wire::{Access, BootId, NodeId, Role};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, timeout};
@@ -37,7 +37,7 @@ async fn open_simulated_transfer() -> ([SimLink; 2], [BulkStream; 2]) {
     let links = ids.map(start);
     links[0].add_peer(ids[1], vec![network.addr(ids[1])]);
     let mut incoming: TransferReceiver = accept_transfers(&links[1], "volume", Access::Peer);
-    let open = BulkOpen { kind: "volume".into(), header: Bytes::new() };
+    let open = BulkOpen::new("volume", Bytes::new());
     let ours = links[0].open_bulk(ids[1], open).await.expect("it is taken");
     let (.., theirs) = incoming.recv().await.expect("it came");
     (links, [ours, theirs])
@@ -123,7 +123,7 @@ async fn assert_refused_and_closed(endpoint: &quinn::Endpoint, addr: SocketAddr)
 }
 
 /// Runs `work` while `socket` relays packets between two addresses.
-async fn with_relay<T>(
+pub(crate) async fn with_relay<T>(
     socket: &UdpSocket,
     addrs: [SocketAddr; 2],
     work: impl Future<Output = T>,
@@ -155,7 +155,7 @@ async fn transfer_survives_a_pause_that_marks_its_peer_silent() {
     let mut incoming = accept_transfers(&*b, "volume", Access::Peer);
     let open = async {
         a.ask(peer, envelope("/echo", "x", ASK_DEADLINE_MS)).await.expect("connects");
-        a.open_bulk(peer, BulkOpen { kind: "volume".into(), header: Bytes::new() }).await
+        a.open_bulk(peer, BulkOpen { route: BulkRoute::Quic, ..BulkOpen::new("volume", "") }).await
     };
     let mut ours = with_relay(&socket, addrs, open).await.expect("it is accepted");
     let (.., mut theirs) = incoming.recv().await.expect("it came");

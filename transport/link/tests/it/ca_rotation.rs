@@ -210,7 +210,7 @@ async fn renewal_from_the_same_ca_keeps_connections_open() {
 async fn open_transfer(from: &QuicLink, to: &QuicLink) -> [BulkStream; 2] {
     let mut incoming: TransferReceiver = accept_transfers(to, "volume", Access::Peer);
     from.add_peer(to.this_node(), vec![to.local_addr()]);
-    let open = BulkOpen { kind: "volume".into(), header: Bytes::new() };
+    let open = BulkOpen::new("volume", Bytes::new());
     let ours = from.open_bulk(to.this_node(), open).await.expect("it is taken");
     let theirs = timeout(TEST_TIMEOUT, incoming.recv()).await.expect("in time").expect("it came").2;
     [ours, theirs]

@@ -10,3 +10,4 @@ mod quic_clients;
 mod quic_conformance;
 mod quic_faults;
 mod sim;
+mod tcp;
