@@ -4,7 +4,7 @@
 //! ensure that no guest uses the disk.
 
 pub(crate) mod checksums;
-pub(crate) mod direct_io;
+
 pub(crate) mod discard;
 pub(crate) mod dump;
 pub(crate) mod transfer;

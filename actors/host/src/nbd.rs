@@ -1,10 +1,14 @@
-//! A minimal NBD server, sufficient for QEMU on a private socket.
+//! A minimal NBD server, sufficient for QEMU on a private socket, and a [client](NbdClient).
 //!
 //! Each connection serves one unnamed export. Extensions are rejected, which every client must
 //! tolerate. The constants come from the protocol specification (`doc/proto.md` in the nbd
 //! project).
 
+mod client;
+
 use std::io::{self, ErrorKind, Read, Write};
+
+pub use client::NbdClient;
 
 /// Maximum payload of a request or reply. QEMU never asks for more, and the limit bounds the memory
 /// that a hostile client can make us allocate.

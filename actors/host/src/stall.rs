@@ -117,7 +117,7 @@ pub(crate) fn is_abandoned() -> bool {
 }
 
 /// Wraps `work` so that it reports to the current watchdog from another thread.
-pub(crate) fn inherit_watchdog<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+pub fn inherit_watchdog<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let watch = WATCHDOG.try_with(Arc::clone).unwrap_or_default();
     move || WATCHDOG.sync_scope(watch, work)
 }

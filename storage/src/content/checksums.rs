@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::content::direct_io::{AlignedBuffer, DirectFile};
+use gantry_host::fs::direct_io::{AlignedBuffer, DirectFile};
 
 /// The number of bytes that one checksum covers. File systems rarely write less at once.
 pub const CHECKSUM_BLOCK_BYTES: u64 = 4096;

@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk_writer;
 pub(crate) mod device;
+pub mod direct_io;
 pub mod durable;
 pub mod file_locks;
 pub(crate) mod image_paths;

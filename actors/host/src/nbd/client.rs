@@ -10,8 +10,6 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::source::Source;
-
 /// The socket's read and write timeout. A lower value fails backups while storage recovers.
 const IO_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -33,7 +31,7 @@ const CHUNK_DATA: u16 = 1;
 const CHUNK_STATUS: u16 = 5;
 
 /// Reads a disk from an NBD export of QEMU.
-pub struct NbdSource<S = UnixStream> {
+pub struct NbdClient<S = UnixStream> {
     stream: S,
     length: u64,
     has_bitmap: bool,
@@ -56,9 +54,9 @@ fn length_prefixed(text: &str) -> Vec<u8> {
     [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat()
 }
 
-impl NbdSource {
-    /// Connects to `export`. The source yields the ranges that are set in the dirty `bitmap`, or
-    /// without a bitmap all ranges that contain data.
+impl NbdClient {
+    /// Connects to `export`. [`Self::next_part`] yields the ranges that are set in the dirty
+    /// `bitmap`, if one is given.
     ///
     /// # Errors
     /// An I/O error if the connection fails, or if the server violates the protocol or does not
@@ -91,7 +89,7 @@ impl NbdSource {
     }
 }
 
-impl<S: Read + Write> NbdSource<S> {
+impl<S: Read + Write> NbdClient<S> {
     fn from_stream(stream: S, length: u64, has_bitmap: bool) -> Self {
         Self {
             stream,
@@ -211,12 +209,18 @@ impl<S: Read + Write> NbdSource<S> {
     }
 }
 
-impl<S: Read + Write + Send + Sync> Source for NbdSource<S> {
-    fn length(&mut self) -> io::Result<u64> {
-        Ok(self.length)
+impl<S: Read + Write> NbdClient<S> {
+    /// The length of the export in bytes.
+    pub fn length(&self) -> u64 {
+        self.length
     }
 
-    fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
+    /// Returns the first range that ends after `from` and is dirty or, without a bitmap, may
+    /// contain data. `from` must not decrease.
+    ///
+    /// # Errors
+    /// An I/O error if the connection or the server fails.
+    pub fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
         if self.piece_bytes.is_some() && !self.has_bitmap {
             return Ok(Some(from..self.length).filter(|rest| !rest.is_empty()));
         }
@@ -230,7 +234,11 @@ impl<S: Read + Write + Send + Sync> Source for NbdSource<S> {
         }
     }
 
-    fn read(&mut self, mut offset: u64, mut bytes: &mut [u8]) -> io::Result<()> {
+    /// Fills `bytes` with the data at `offset`.
+    ///
+    /// # Errors
+    /// An I/O error if the connection or the server fails.
+    pub fn read(&mut self, mut offset: u64, mut bytes: &mut [u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let limit = self.piece_bytes.map_or(u64::MAX, |unit| unit - offset % unit);
             let (piece, rest) = bytes.split_at_mut(limit.min(bytes.len() as u64) as usize);
@@ -273,7 +281,7 @@ mod fuzz {
         let reply = [(3, 1), (4, 4), (8, 2)].map(data).concat();
         let mut bytes = [0; 7];
         let mut source =
-            NbdSource::from_stream(ScriptedStream(&reply), 16, true).with_aligned_reads(Some(4));
+            NbdClient::from_stream(ScriptedStream(&reply), 16, true).with_aligned_reads(Some(4));
         source.read(3, &mut bytes).expect("read");
         assert_eq!(bytes, [1, 4, 4, 4, 4, 2, 2]);
     }
@@ -281,7 +289,7 @@ mod fuzz {
     #[test]
     fn a_server_that_needs_pieces_is_not_asked_for_holes() {
         let mut source =
-            NbdSource::from_stream(ScriptedStream(&[]), 16, false).with_aligned_reads(Some(4));
+            NbdClient::from_stream(ScriptedStream(&[]), 16, false).with_aligned_reads(Some(4));
         assert_eq!(source.next_part(4).expect("no request"), Some(4..16));
     }
 
@@ -290,7 +298,7 @@ mod fuzz {
         bolero::check!().for_each(|bytes: &[u8]| {
             let head = [0x668e_33ef, 0x1_0005, 0, 0, bytes.len() as u32].map(u32::to_be_bytes);
             let reply = [head.as_flattened(), bytes].concat();
-            let part = NbdSource::from_stream(ScriptedStream(&reply), 1 << 28, true).next_part(0);
+            let part = NbdClient::from_stream(ScriptedStream(&reply), 1 << 28, true).next_part(0);
             assert!(
                 part.ok().flatten().is_none_or(|range| !range.is_empty() && range.end <= 1 << 28)
             );
