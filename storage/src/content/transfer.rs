@@ -16,6 +16,7 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use crc32fast::Hasher;
+use gantry_host::fs::direct_io::{AlignedBuffer, DirectFile};
 use gantry_host::fs::file_locks;
 use gantry_host::fs::sparse;
 use gantry_host::{BulkWriter, stall};
@@ -23,11 +24,11 @@ use gantry_model::rpc::calls::TargetContent;
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
-use crate::content::direct_io::{AlignedBuffer, DirectFile};
-
 /// The maximum chunk size. Smaller chunks need more thread switches; larger ones skip fewer zeros.
 const CHUNK_BYTES: u64 = 1 << 20;
 const HEADER_BYTES: usize = 24;
+
+const DIFFERS: &str = "the disk returns other data than were written to it";
 
 fn header(offset_or_checksum: u64, length: u64, payload_length: u64) -> Vec<u8> {
     [offset_or_checksum, length, payload_length].map(u64::to_be_bytes).concat()
@@ -46,6 +47,8 @@ fn invalid_data(message: &str) -> io::Error {
 pub struct RangeReader {
     file: File,
     remaining: Range<u64>,
+    /// The end of the data that was last found. Searching for a hole can scan the whole file.
+    data_end: u64,
     /// `None` after the last frame.
     checksum: Option<Hasher>,
     compression: u8,
@@ -60,7 +63,29 @@ impl RangeReader {
     pub fn open(device: &Path, range: Range<u64>, compression: u8) -> io::Result<Self> {
         let checksum = Some(Hasher::new());
         let in_flight = VecDeque::new();
-        Ok(Self { file: File::open(device)?, remaining: range, checksum, compression, in_flight })
+        let file = File::open(device)?;
+        Ok(Self { file, remaining: range, data_end: 0, checksum, compression, in_flight })
+    }
+
+    /// Starts the frames of another range, which must lie behind the previous one.
+    pub fn continue_with(&mut self, range: Range<u64>) {
+        self.remaining = range;
+        self.checksum = Some(Hasher::new());
+    }
+
+    fn next_data(&mut self) -> io::Result<Option<Range<u64>>> {
+        if self.remaining.start >= self.data_end {
+            let Some(data) = sparse::find_next_data(&self.file, self.remaining.start)? else {
+                return Ok(None);
+            };
+            if data.start >= self.remaining.end {
+                return Ok(None);
+            }
+            self.remaining.start = data.start;
+            self.data_end = data.end;
+        }
+        let data = self.remaining.start..self.data_end.min(self.remaining.end);
+        Ok(Some(data).filter(|data| !data.is_empty()))
     }
 
     /// Returns the next frame, or `None` after the last one.
@@ -68,12 +93,7 @@ impl RangeReader {
         let Some(mut sum) = self.checksum.take() else { return Ok(None) };
         let unused = self.in_flight.pop_front_if(|frame| frame.is_unique());
         let mut frame = unused.map(BytesMut::from).unwrap_or_default();
-        while let Some(data) = sparse::find_next_data(&self.file, self.remaining.start)? {
-            let start = data.start;
-            let end = data.end.min(self.remaining.end);
-            if start >= end {
-                break;
-            }
+        while let Some(Range { start, end }) = self.next_data()? {
             let length = (end - start).min(CHUNK_BYTES);
             self.remaining.start = start + length;
             frame.resize(HEADER_BYTES + length as usize, 0);
@@ -133,9 +153,22 @@ impl RangeWriter {
         })
     }
 
-    /// Consumes the next bytes of the stream, which need not end at a frame boundary.
-    pub fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
+    /// Whether the last frame of the range has arrived.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.checksum.is_some()
+    }
+
+    /// The offset up to which the range has been written.
+    #[must_use]
+    pub fn position(&self) -> u64 {
+        self.remaining.start
+    }
+
+    /// Consumes the next bytes of the stream, which need not end at a frame boundary. Returns how
+    /// many of them follow the last frame of the range.
+    pub fn write(&mut self, mut bytes: &[u8]) -> io::Result<usize> {
+        while !bytes.is_empty() && !self.is_complete() {
             let (head, rest) =
                 bytes.split_at(bytes.len().min(HEADER_BYTES - self.header_bytes.len()));
             self.header_bytes.extend_from_slice(head);
@@ -156,7 +189,7 @@ impl RangeWriter {
                 self.n_filled = 0;
             }
         }
-        Ok(())
+        Ok(bytes.len())
     }
 
     fn parse_header(&self) -> io::Result<Option<[u64; 3]>> {
@@ -169,7 +202,7 @@ impl RangeWriter {
         let is_inside = offset_or_checksum >= self.remaining.start
             && length <= self.remaining.end.saturating_sub(offset_or_checksum);
         let fits = payload_length <= length && length <= CHUNK_BYTES;
-        if self.checksum.is_some() || !fits || (length > 0 && !is_inside) {
+        if !fits || (length > 0 && !is_inside) {
             return Err(invalid_data("the other node has sent data that were not asked for"));
         }
         Ok(Some([offset_or_checksum, length, payload_length]))
@@ -226,6 +259,9 @@ impl RangeWriter {
     pub fn finish(mut self) -> io::Result<u64> {
         let expected =
             self.checksum.ok_or_else(|| invalid_data("the other node did not send everything"))?;
+        if self.written.is_empty() && self.content == TargetContent::Zeros {
+            return if expected == 0 { Ok(0) } else { Err(invalid_data(DIFFERS)) };
+        }
         self.target.buffered.sync_all()?;
         sparse::drop_cache(&self.target.buffered)?;
         let mut sum = Hasher::new();
@@ -238,7 +274,7 @@ impl RangeWriter {
         if u64::from(sum.finalize()) == expected {
             Ok(self.written.iter().map(|range| range.end - range.start).sum())
         } else {
-            Err(invalid_data("the disk returns other data than were written to it"))
+            Err(invalid_data(DIFFERS))
         }
     }
 }
@@ -280,7 +316,7 @@ mod tests {
 
     fn copy(dir: &Path, stream: &[u8], range: Range<u64>) -> io::Result<u64> {
         let mut writer = RangeWriter::open(&dir.join("target"), range, TargetContent::Unknown)?;
-        stream.chunks(1201).try_for_each(|bytes| writer.write(bytes))?;
+        stream.chunks(1201).try_for_each(|bytes| writer.write(bytes).map(drop))?;
         writer.finish()
     }
 
@@ -321,6 +357,29 @@ mod tests {
         copy_range(&source, &target, 0..SIZE, TargetContent::EarlierVersion).expect("copied");
         let next = sparse::find_next_data(&earlier, CHUNK_BYTES).expect("seeks").expect("data");
         assert_eq!(next.start, 3 * CHUNK_BYTES);
+        assert!(std::fs::read(source).expect("reads") == std::fs::read(target).expect("reads"));
+    }
+
+    #[test]
+    fn ranges_can_follow_each_other_in_one_stream() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        stream_and_target(dir.path(), 0);
+        let [source, target] = ["source", "target"].map(|name| dir.path().join(name));
+        let ranges =
+            [0..4096, 4096..CHUNK_BYTES, CHUNK_BYTES..3 * CHUNK_BYTES, 3 * CHUNK_BYTES..SIZE];
+        let mut reader = RangeReader::open(&source, 0..0, 0).expect("opens");
+        let mut stream = Vec::new();
+        for range in ranges.clone() {
+            reader.continue_with(range);
+            stream.extend(std::iter::from_fn(|| reader.next_frame().expect("reads")).flatten());
+        }
+        for range in ranges {
+            let mut writer =
+                RangeWriter::open(&target, range, TargetContent::Unknown).expect("opens");
+            let n_left = writer.write(&stream).expect("written");
+            stream.drain(..stream.len() - n_left);
+            writer.finish().expect("verified");
+        }
         assert!(std::fs::read(source).expect("reads") == std::fs::read(target).expect("reads"));
     }
 
