@@ -3,6 +3,7 @@
 mod addresses;
 pub mod adoption;
 pub mod backups;
+pub mod change_tracking;
 pub mod cloud_init;
 mod cluster;
 mod defaults;
@@ -38,6 +39,7 @@ pub mod reserves;
 pub mod running;
 mod settings;
 mod snapshot;
+mod transfers;
 pub mod trust;
 
 pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
@@ -77,5 +79,6 @@ pub use settings::{
 pub use snapshot::{
     CaptureMode, InvalidSnapshotName, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
 };
+pub use transfers::{BulkAddress, StreamCount};
 
 pub use crate::config::disks::{DISK_PARAMETERS, DiskLocation, DiskTemplate};

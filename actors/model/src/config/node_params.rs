@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::StreamCount;
 use super::policy::Ratio;
 use crate::fence_agent::{AgentName, AgentOptions};
 use crate::fencing::{RebootTimeout, ShutdownPolicy};
@@ -33,6 +34,8 @@ inherited_params! {
         ovs_link "ovs_link": String = String::new();
         /// The name of the switch.
         ovs_name "ovs_name": String = "switch1".to_owned();
+        /// How many of its guests migrate away at the same time.
+        parallel_migrations "parallel_migrations": u16 = 4;
         /// How long the master waits for it after an announced shutdown, before it fences it.
         reboot_timeout "reboot_timeout": RebootTimeout = RebootTimeout::DEFAULT;
         /// What happens to its guests when its machine shuts down.
@@ -41,6 +44,10 @@ inherited_params! {
         spindle_count "spindle_count": u64 = 1;
         /// The port of its ssh server. Only scripts use it.
         ssh_port "ssh_port": u16 = 22;
+        /// The MiB per second of bulk data that it sends, and that it receives; 0 for no limit.
+        transfer_bandwidth "transfer_bandwidth": u64 = 0;
+        /// How many connections carry a disk or a guest's memory that it sends.
+        transfer_streams "transfer_streams": StreamCount = StreamCount::DEFAULT;
         /// Whether it holds a lease that its watchdog enforces. Only a group can set this.
         watchdog "watchdog": bool = false;
         /// The timeout of its watchdog, and the length of its lease.

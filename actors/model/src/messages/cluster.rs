@@ -603,6 +603,15 @@ pub enum ReportAck {
     NotAMember,
 }
 
+/// The answer to a [`Report`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReportAnswer {
+    pub ack: ReportAck,
+    /// The node's limit for bulk data, per second; 0 for none.
+    pub transfer_bandwidth: crate::units::MiB,
+}
+
 super::messages! {
     SubmitJobs = "cluster.submit-jobs", Operate, Result<Vec<Result<JobId, Fault>>, Fault>;
     PlanJob = "cluster.plan-job", Plan, Result<JobPlan, Fault>;
@@ -625,5 +634,5 @@ super::messages! {
     TokenIssue = "cluster.token-issue", Operate, Result<TokenIssued, Fault>;
     ExportState = "cluster.export-state", Operate, Result<StateChunk, Fault>;
     Join = "cluster.join", Join, Result<JoinReply, Fault>;
-    Report = "cluster.report", Peer, Result<ReportAck, Fault>;
+    Report = "cluster.report", Peer, Result<ReportAnswer, Fault>;
 }

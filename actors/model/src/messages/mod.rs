@@ -37,7 +37,8 @@ pub use cluster::{
     JOB_WAIT_MAX, JobChange, JobControlChanged, Join, JoinReply, MASTER_FAILOVER_TIMEOUT,
     MasterFailover, MasterIpStatus, PauseWatcher, PlanJob, PriorityOutcome, QueryCluster,
     QueryFields, QueryHealth, QueryJobs, QuerySubmission, QueryTable, RaftMembers, Report,
-    ReportAck, SearchTags, StateChunk, SubmitJobs, TokenIssue, TokenIssued, Versions, WaitJob,
+    ReportAck, ReportAnswer, SearchTags, StateChunk, SubmitJobs, TokenIssue, TokenIssued, Versions,
+    WaitJob,
 };
 pub use events::{
     Author, EVENTS_MAX, Event, EventBatch, EventCursor, EventKind, QueryEvents, QueryHistory,

@@ -10,6 +10,7 @@ use crate::jobs::steps::{StepId, StepResult};
 use crate::params::HvParams;
 use crate::rpc::calls::{CallOutcome, NodeCall};
 use crate::rpc::facts::{Fact, FactQuery};
+use crate::units::MiB;
 use crate::units::Millis;
 
 /// Asks a node to execute a call. Sent to the path of [`NodeCall::target`].
@@ -28,6 +29,10 @@ pub struct CallNode {
     pub oldest_unfinished_job: JobId,
     /// The leader's log position. A Raft member does not vote for a node whose log is shorter.
     pub revision: Revision,
+    /// The node's limit for bulk data, per second; 0 for none. The answers to its reports have it
+    /// too, so that a change also reaches a call that is running.
+    #[serde(default)]
+    pub transfer_bandwidth: MiB,
     pub call: NodeCall,
 }
 

@@ -23,6 +23,8 @@ pub enum WaitReason {
     Filter { uuid: String },
     /// As many jobs of its kind are running as a rate limit allows.
     RateLimit,
+    /// As many guests are leaving this node as its parameter `parallel_migrations` allows.
+    Migrations { node: String },
 }
 
 impl fmt::Display for WaitReason {
@@ -41,6 +43,7 @@ impl fmt::Display for WaitReason {
             Self::Retry { error } => f.write_str(error),
             Self::Filter { uuid } => write!(f, "the removal of job filter {uuid}"),
             Self::RateLimit => f.write_str("a rate limit"),
+            Self::Migrations { node } => write!(f, "other migrations from node {node}"),
         }
     }
 }

@@ -159,6 +159,15 @@ impl NodeSetParams {
         let Self { force, auto_promote, .. } = self.clone();
         *self == Self { force, auto_promote, ..Self::new(self.node_name.clone()) }
     }
+
+    /// Whether it sets nothing but the node parameters that limit transfers.
+    #[must_use]
+    pub fn changes_only_transfers(&self) -> bool {
+        const NAMES: [&str; 3] = ["parallel_migrations", "transfer_bandwidth", "transfer_streams"];
+        let mut names = self.ndparams.iter().flatten().map(|(name, _)| name.as_str());
+        names.all(|name| NAMES.contains(&name))
+            && Self { ndparams: None, ..self.clone() }.changes_nothing()
+    }
 }
 
 opcode! {

@@ -111,7 +111,7 @@ parameter_set! {
         migration_bandwidth: u32 = Number(0), ANY_NUMBER;
         /// For guests that write quickly: `auto-converge`, `postcopy-ram` and `xbzrle`, separated
         /// by colons.
-        migration_caps: String = Text(""), Token;
+        migration_caps: String = Text("auto-converge"), Token;
         /// Milliseconds for which a migration may stop the guest. The upper limit is QEMU's.
         migration_downtime: u32 = Number(30), Number(0, 2_000_000);
         /// Whether the guest keeps running during a migration.

@@ -458,6 +458,8 @@ pub struct MovableGuest {
     pub compatible_versions: CompatibleVersions,
     /// If the guest can only migrate while it is paused: the reason.
     pub non_live_reason: Option<String>,
+    /// Whether it can send its memory over several connections.
+    pub supports_channels: bool,
     /// The spec that the guest runs with, including what hotplug has changed. The node removes
     /// [`GuestSpec::metadata`] from its answer, because that contains secrets.
     pub spec: GuestSpec,

@@ -253,6 +253,7 @@ impl HealthReport {
         shorten_definitions(&mut self.definitions, &mut TextBudget::new());
         TextBudget::new().fit_texts(&mut self.unknown_volumes);
         TextBudget::new().fit_texts(&mut self.missing_files);
+        budget.fit_list(&mut self.bulk_fallbacks, |budget, (_, reason)| budget.fit_text(reason));
         self.unknown_replicas.truncate(POOLS_MAX);
         self.addresses.truncate(POOLS_MAX);
         self.addresses.retain(|(interface, _)| interface.len() <= INTERFACE_NAME_BYTES_MAX);
@@ -461,6 +462,7 @@ mod tests {
             version: "7.2.0".into(),
             compatible_versions: CompatibleVersions::All,
             non_live_reason: None,
+            supports_channels: false,
             spec: crate::config::running::tests::spec(),
         };
         change(&mut guest);

@@ -53,8 +53,8 @@ pub struct HealthCheck {
     pub drbd_helper: Option<String>,
     /// Whether each LVM physical volume is dedicated to one disk.
     pub exclusive_storage: bool,
-    /// The nodes that this node must be able to connect to, each with its `host:port`.
-    pub neighbors: Vec<(NodeUuid, String)>,
+    /// The nodes that this node must be able to connect to.
+    pub neighbors: Vec<(NodeUuid, crate::config::BulkAddress)>,
 }
 
 /// The result of a [`HealthCheck`].
@@ -90,6 +90,8 @@ pub struct HealthReport {
     pub addresses: Vec<(String, std::net::IpAddr)>,
     /// The neighbors that the node could not connect to.
     pub unreachable_neighbors: Vec<NodeUuid>,
+    /// The neighbors to which bulk data cannot take the intended route, each with the reason.
+    pub bulk_fallbacks: Vec<(NodeUuid, String)>,
     /// The running guests whose secure boot lacks Microsoft's certificates of 2023.
     pub guests_lacking_certificates: Vec<crate::ids::InstanceUuid>,
 }

@@ -1,13 +1,16 @@
 //! The node calls for backup repositories and restore drills.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::config::backups::{BackupId, PruneSelection, Repository};
+use crate::config::change_tracking::WriteMark;
 use crate::config::description::StoredDescription;
 use crate::config::drills::BootSign;
-use crate::config::{CaptureMode, Volume};
-use crate::ids::{DiskUuid, InstanceUuid};
+use crate::config::{BulkAddress, CaptureMode, Volume};
+use crate::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use crate::names::InstanceName;
 use crate::params::HypervisorKind;
 use crate::units::Millis;
@@ -105,6 +108,32 @@ pub struct NewBackup {
     pub series: u32,
     /// The series of the cluster's other repositories. Checkpoints of unknown series are removed.
     pub other_series: Vec<u32>,
+    /// The disks whose changed blocks the node keeps, each with what the log knows of its writers.
+    pub write_marks: BTreeMap<DiskUuid, WriteMark>,
+}
+
+/// Hands the changed blocks of an instance's disks from the node that it has left to its new one.
+/// If that fails, the next backup reads the disks in full.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct InstanceMoveChanges {
+    pub instance: InstanceUuid,
+    /// The disks as the called node has them, in the same order for both stages.
+    pub disks: Vec<Volume>,
+    /// The hypervisor of a guest that has migrated. `None` if no guest uses the disks.
+    pub migrated: Option<HypervisorKind>,
+    pub stage: MoveChangesStage,
+}
+
+/// The stages of an [`InstanceMoveChanges`], in order.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum MoveChangesStage {
+    /// The old node gives them up, and lets the new one read them until its daemon stops.
+    Offer { to: NodeUuid },
+    /// The new node takes them over.
+    Fetch { from: NodeUuid, address: BulkAddress },
 }
 
 /// How a backup gets a consistent view of the disks.

@@ -97,8 +97,7 @@ pub enum CopyStage {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CopyDestination {
     pub node: NodeUuid,
-    /// The address of the node's daemon, as `host:port`.
-    pub address: String,
+    pub address: crate::config::BulkAddress,
     /// The epoch of the incoming guest on that node.
     pub epoch: RunEpoch,
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::config::disks::DiskLocation;
-use crate::config::{MirrorRole, Volume};
+use crate::config::{BulkAddress, MirrorRole, StreamCount, Volume};
 use crate::ids::{DiskUuid, NodeUuid};
 use crate::names::InstanceName;
 use crate::units::{MiB, Millis};
@@ -191,8 +191,9 @@ pub struct DiskFetch {
     /// The version of `from` that it offers.
     pub version: super::DiskVersion,
     pub source: NodeUuid,
-    /// The address of the source node, as `host:port`.
-    pub source_address: String,
+    pub source_address: BulkAddress,
+    /// The most streams to use.
+    pub streams: StreamCount,
     /// The deflate level for the transfer, from 1 to 9, or 0 for no compression.
     pub compression: u8,
 }

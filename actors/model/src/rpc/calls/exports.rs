@@ -38,8 +38,7 @@ pub struct InstanceDump {
     pub script: Option<Box<InstanceRunOsScript>>,
     /// The node that stores the export.
     pub export_node: NodeUuid,
-    /// The address of that node's daemon, as `host:port`.
-    pub export_node_address: String,
+    pub export_node_address: crate::config::BulkAddress,
     /// The [handshake](crate::config::exports::HANDSHAKE_KEYS), if the dump comes from another
     /// cluster.
     pub foreign: Option<PrivateParams>,

@@ -35,7 +35,7 @@ pub enum ImageAction {
     Fetch {
         content: ImageContent,
         /// The nodes and the addresses of their daemons, as `host:port`.
-        from: Vec<(NodeUuid, String)>,
+        from: Vec<(NodeUuid, crate::config::BulkAddress)>,
         /// The instance that needs the image, if any. Several instances may fetch it concurrently.
         instance: Option<InstanceUuid>,
     },

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::config::adoption::GuestOwner;
 use crate::config::machine::{DiskDevice, NicDevice};
-use crate::config::{GuestSpec, Nic, Volume};
+use crate::config::{BulkAddress, GuestSpec, Nic, Volume};
 use crate::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use crate::params::{HvParams, HypervisorKind, KvmParams};
 use crate::units::{MiB, Millis};
@@ -61,6 +61,8 @@ pub struct InstanceAccept {
     /// Whether the guest may resume as soon as that node signals that it has stopped its own. Only
     /// an [`InstanceDiscard`] takes this permission back.
     pub direct_switchover: bool,
+    /// See [`MigrationLimits::channels`].
+    pub channels: u8,
 }
 
 /// Moves a running guest between Ganeti's hypervisor process and Gantry's, on its node. It first
@@ -112,8 +114,7 @@ pub struct InstanceMigrate {
     /// the last part of its memory.
     pub with_disks: bool,
     pub target: NodeUuid,
-    /// The address of the target node's daemon, as `host:port`.
-    pub target_address: String,
+    pub target_address: BulkAddress,
     pub limits: MigrationLimits,
     /// After this time the call returns the progress, even if the migration is still running.
     /// Repeating the call continues to wait.
@@ -159,6 +160,9 @@ pub struct MigrationLimits {
     /// Whether the source node waits until the target has loaded the guest, and then tells it to
     /// resume. The target node must have [accepted](InstanceAccept::direct_switchover) that.
     pub direct_switchover: bool,
+    /// How many connections carry the memory in addition to the main one (QEMU's `multifd`). The
+    /// target node must have [accepted](InstanceAccept::channels) as many.
+    pub channels: u8,
 }
 
 /// Resumes a guest after a migration: on the target node if the guest has arrived, on the source
@@ -197,6 +201,7 @@ impl MigrationLimits {
             sends_differences: params.migration_caps().any(|cap| cap == "xbzrle"),
             post_copy: params.has_post_copy(),
             direct_switchover: false,
+            channels: 0,
         }
     }
 }

@@ -20,11 +20,13 @@ mod oob;
 mod os;
 mod redaction;
 mod storage;
+mod writers;
 
 use std::time::Duration;
 
 pub use backups::{
-    BackupAction, BackupSource, InstanceAwaitBoot, LiveRestore, LiveStage, NewBackup, NodeBackup,
+    BackupAction, BackupSource, InstanceAwaitBoot, InstanceMoveChanges, LiveRestore, LiveStage,
+    MoveChangesStage, NewBackup, NodeBackup,
 };
 pub use clones::{CloneAction, DiskClone, DiskVersion, TargetContent};
 pub use copies::{CopyDestination, CopyStage, InstanceCopyDisks, InstanceSnapshot, SnapshotAction};
@@ -248,6 +250,8 @@ node_calls! {
     InstanceRunHelper = "instance.run-helper", Long, |call| Instance(call.spec.instance);
     /// Waits until a guest has booted.
     InstanceAwaitBoot = "instance.await-boot", Long, |call| Instance(call.instance);
+    /// Moves the changed blocks of an instance's disks to its new node.
+    InstanceMoveChanges = "instance.move-changes", Urgent, |call| Instance(call.instance);
     /// Takes or removes the snapshots that an export reads.
     InstanceCapture = "instance.capture", Long, |call| Instance(call.instance);
     /// Exports or imports a disk.

@@ -124,6 +124,7 @@ impl NodeCall {
             Self::InstanceChangeOwner(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceDiscard(call) => call.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
+            Self::InstanceMoveChanges(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunHelper(call) => {
                 let script_disks = call.script.iter_mut().flat_map(|(script, _)| &mut script.disks);
