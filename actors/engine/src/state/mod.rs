@@ -33,6 +33,7 @@ use std::sync::Arc;
 use gantry_model::accounts::Accounts;
 use gantry_model::config::adoption::{Adoption, AdoptionPhase};
 use gantry_model::config::backups::Repository;
+use gantry_model::config::change_tracking::WriteLog;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::replicas::ReplicaSet;
 use gantry_model::config::trust::{ClusterTrust, SealedSecret};
@@ -157,6 +158,10 @@ pub struct ClusterState {
     /// The outcomes of the background tasks of instances.
     #[cfg_attr(feature = "schema", schemars(with = "Map<InstanceUuid, Vec<InstanceTask>>"))]
     pub instance_tasks: OrdMap<InstanceUuid, Arc<Vec<InstanceTask>>>,
+    /// Who has opened the disks of the instances that have backups for writing.
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(with = "Map<InstanceUuid, WriteLog>"))]
+    pub write_logs: OrdMap<InstanceUuid, WriteLog>,
     /// Private defaults of OS parameters. They are not in `cluster`, which readers can see.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, PrivateParams>"))]
     pub os_private: OrdMap<String, PrivateParams>,

@@ -37,6 +37,7 @@ impl ClusterState {
         for delta in deltas {
             changed.check_inserted_isos(self, delta)?;
             changed.track_replicas(self, delta, at);
+            changed.track_writers(delta);
             changed.update_allowances(self, delta);
         }
         changed.maintain_private_networks(self, deltas, at)?;

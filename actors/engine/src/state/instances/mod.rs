@@ -7,3 +7,4 @@ pub(super) mod index;
 pub(super) mod replica_sets;
 pub(super) mod replication;
 pub(super) mod transitions;
+pub(super) mod writers;

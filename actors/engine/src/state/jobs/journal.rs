@@ -168,6 +168,7 @@ impl ClusterState {
         }
         if let StepAction::Call { call, .. } = &step.action {
             self.record_grants(call);
+            self.record_writers(call);
         }
         self.with_job(entry, |job| {
             let op = op_mut(job, op_idx)?;
@@ -223,7 +224,9 @@ impl ClusterState {
         let mut undo = None;
         self.with_job(entry, |job| {
             let record = step_mut(job, op_idx, seq)?;
-            if record.undone.is_none() && matches!(result, StepResult::Done(_)) {
+            // Even a call that has failed may have written to a disk.
+            let is_call = matches!(record.step.undo, Some(StepAction::Call { .. }));
+            if record.undone.is_none() && (is_call || matches!(result, StepResult::Done(_))) {
                 undo.clone_from(&record.step.undo);
             }
             record.undone = Some(result.clone());
@@ -231,11 +234,12 @@ impl ClusterState {
         })?;
         match undo {
             Some(StepAction::Config(deltas)) => self.change_config(&deltas, at),
+            Some(StepAction::Call { call, .. }) => {
+                self.record_writers(&call);
+                Ok(())
+            }
             Some(
-                StepAction::Call { .. }
-                | StepAction::Wait { .. }
-                | StepAction::AwaitMembership { .. }
-                | StepAction::Await(_),
+                StepAction::Wait { .. } | StepAction::AwaitMembership { .. } | StepAction::Await(_),
             )
             | None => Ok(()),
         }
@@ -257,7 +261,7 @@ impl ClusterState {
 pub(crate) fn may_change_config(fact: &JobFact) -> bool {
     match fact {
         JobFact::StepBegan { step, .. } => match step.action {
-            // A call may change the grants of an instance.
+            // A call may change the grants of an instance, and the writers of its disks.
             StepAction::Config(_) | StepAction::Call { .. } => true,
             StepAction::Wait { .. } | StepAction::AwaitMembership { .. } | StepAction::Await(_) => {
                 false

@@ -74,6 +74,13 @@ impl ClusterState {
         }
     }
 
+    /// A node's limit for bulk data, per second; 0 for none.
+    #[must_use]
+    pub fn transfer_bandwidth(&self, node: NodeUuid) -> gantry_model::units::MiB {
+        let limit = self.nodes.get(&node).map(|node| self.node_parameters(node).transfer_bandwidth);
+        gantry_model::units::MiB(limit.unwrap_or_default())
+    }
+
     /// The timeout of a node's watchdog, if its group uses watchdogs.
     #[must_use]
     pub fn watchdog_timeout(&self, node: &Node) -> Option<WatchdogTimeout> {
