@@ -503,6 +503,7 @@ impl JobActor {
             attempt: self.attempt,
             oldest_unfinished_job: state.oldest_unfinished_job(),
             revision: state.revision,
+            transfer_bandwidth: state.transfer_bandwidth(node),
             call,
         };
         let call = call_node(context, node, message, self.trace);

@@ -8,6 +8,8 @@ use std::cmp::Ordering;
 use gantry_model::config::job_filters::{FilterAction, JobFilter, Subject};
 use gantry_model::ids::{FilterUuid, JobId};
 use gantry_model::jobs::JobRecord;
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::OpCode;
 use gantry_model::query::{Comparison, Filter, FilterValue};
 use serde_json::{Value, json};
 
@@ -16,8 +18,15 @@ use crate::state::ClusterState;
 /// A group of jobs that share a rate limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RateBucket {
-    name: String,
+    pub(super) kind: BucketKind,
     pub(super) running_max: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum BucketKind {
+    /// The jobs of a filter or with a reason.
+    Named(String),
+    MigrationsFrom(NodeName),
 }
 
 /// What the filters decide for a job that has not started.
@@ -31,6 +40,7 @@ pub(super) enum FilterDecision {
 
 pub(super) fn evaluate_filters(state: &ClusterState, job: &JobRecord) -> FilterDecision {
     let mut buckets = reason_buckets(job);
+    buckets.extend(migration_bucket(state, job));
     let applies = |rule: &&JobFilter| rule.action != FilterAction::Continue && matches(rule, job);
     let rules = state.filters.values().map(AsRef::as_ref).filter(applies);
     if let Some(rule) = rules.min_by_key(|rule| (rule.priority, rule.watermark, rule.uuid)) {
@@ -38,7 +48,10 @@ pub(super) fn evaluate_filters(state: &ClusterState, job: &JobRecord) -> FilterD
             FilterAction::Pause => return FilterDecision::Paused(rule.uuid),
             FilterAction::Reject => return FilterDecision::Rejected(rule.uuid),
             FilterAction::RateLimit(running_max) => {
-                buckets.push(RateBucket { name: rule.uuid.to_string(), running_max });
+                buckets.push(RateBucket {
+                    kind: BucketKind::Named(rule.uuid.to_string()),
+                    running_max,
+                });
             }
             FilterAction::Accept | FilterAction::Continue => {}
         }
@@ -53,9 +66,20 @@ fn reason_buckets(job: &JobRecord) -> Vec<RateBucket> {
     let buckets = reasons.filter_map(|reason| {
         let (limit, _) = reason.text.strip_prefix("rate-limit:")?.split_once(':')?;
         let running_max = limit.parse().ok().filter(|limit| *limit > 0)?;
-        Some(RateBucket { name: reason.text.clone(), running_max })
+        Some(RateBucket { kind: BucketKind::Named(reason.text.clone()), running_max })
     });
     buckets.collect()
+}
+
+/// Migrations from one node share its network, and a busy guest needs much of it to converge.
+fn migration_bucket(state: &ClusterState, job: &JobRecord) -> Option<RateBucket> {
+    let name = job.ops.iter().find_map(|op| match &op.input.op {
+        OpCode::InstanceMigrate(migrate) if !migrate.cleanup => Some(&migrate.instance_name),
+        _ => None,
+    })?;
+    let node = state.nodes.get(&state.instance_by_name(name)?.primary)?;
+    let running_max = state.node_parameters(node).parallel_migrations.into();
+    Some(RateBucket { kind: BucketKind::MigrationsFrom(node.name.clone()), running_max })
 }
 
 fn matches(rule: &JobFilter, job: &JobRecord) -> bool {

@@ -12,7 +12,7 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::{JobStatus, OpCode};
 
-use super::filters::{FilterDecision, RateBucket, evaluate_filters};
+use super::filters::{BucketKind, FilterDecision, RateBucket, evaluate_filters};
 use super::slots::{QueueKey, Slots};
 use crate::state::ClusterState;
 
@@ -132,8 +132,13 @@ impl Scheduler {
     pub fn hold_reason(&self, job: JobId) -> Option<WaitReason> {
         match self.filter_decisions.get(&job).filter(|_| !self.is_running(job))? {
             FilterDecision::Paused(filter) => Some(WaitReason::Filter { uuid: filter.to_string() }),
-            FilterDecision::Allowed(_) if !self.passes_filters(job) => Some(WaitReason::RateLimit),
-            FilterDecision::Allowed(_) | FilterDecision::Rejected(_) => None,
+            FilterDecision::Allowed(_) => Some(match &self.find_full_bucket(job)?.kind {
+                BucketKind::Named(_) => WaitReason::RateLimit,
+                BucketKind::MigrationsFrom(node) => {
+                    WaitReason::Migrations { node: node.to_string() }
+                }
+            }),
+            FilterDecision::Rejected(_) => None,
         }
     }
 
@@ -144,16 +149,18 @@ impl Scheduler {
         }
     }
 
+    fn find_full_bucket(&self, job: JobId) -> Option<&RateBucket> {
+        let n_running = |bucket: &RateBucket| {
+            let shares = |other| self.buckets(other).iter().any(|own| own.kind == bucket.kind);
+            self.running.jobs().filter(|other| shares(*other)).count()
+        };
+        self.buckets(job).iter().find(|bucket| n_running(bucket) >= bucket.running_max as usize)
+    }
+
     /// Whether filters and rate limits let a job run beside the running ones.
     fn passes_filters(&self, job: JobId) -> bool {
-        let n_running = |bucket: &RateBucket| {
-            self.running.jobs().filter(|other| self.buckets(*other).contains(bucket)).count()
-        };
         !matches!(self.filter_decisions.get(&job), Some(FilterDecision::Paused(_)))
-            && self
-                .buckets(job)
-                .iter()
-                .all(|bucket| n_running(bucket) < bucket.running_max as usize)
+            && self.find_full_bucket(job).is_none()
     }
 
     /// Whether a job has begun and not ended.

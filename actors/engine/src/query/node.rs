@@ -391,10 +391,13 @@ macro_rules! ndp {
             "ovs", "OpenvSwitch", Bool;
             "ovs_link", "OpenvSwitchLink", Other;
             "ovs_name", "OpenvSwitchName", Other;
+            "parallel_migrations", "ParallelMigrations", Number;
             "reboot_timeout", "RebootTimeout", Number;
             "shutdown_policy", "ShutdownPolicy", Other;
             "spindle_count", "SpindleCount", Number;
             "ssh_port", "ndp/ssh_port", Number;
+            "transfer_bandwidth", "TransferBandwidth", Number;
+            "transfer_streams", "TransferStreams", Number;
             "watchdog", "Watchdog", Bool;
             "watchdog_timeout", "WatchdogTimeout", Number;
         )

@@ -9,10 +9,11 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
     ChangeStamp, ConfirmMaster, LocalAction, LocalReportAck, QueryStamp, Report, ReportAck,
-    ReportLocal,
+    ReportAnswer, ReportLocal,
 };
 use gantry_model::names::NodeName;
 use gantry_model::rpc::report::ReportEvent;
+use gantry_model::units::MiB;
 use gantry_runtime::{Context, Handler, Reply, Sender};
 use gantry_wire::{BootId, NodeId, Role};
 use tokio::sync::broadcast::error::RecvError;
@@ -52,16 +53,17 @@ impl Handler<Report> for ClusterActor {
     fn handle(
         &mut self,
         mut message: Report,
-        reply: Reply<Result<ReportAck, Fault>>,
+        reply: Reply<Result<ReportAnswer, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         if let Err(fault) = check_not_forwarded(ctx) {
             return reply.send(Err(fault));
         }
         if !self.is_sent_by(message.node, ctx) {
-            reply.send(Ok(ReportAck::NotAMember));
-            return;
+            let ack = ReportAck::NotAMember;
+            return reply.send(Ok(ReportAnswer { ack, transfer_bandwidth: MiB(0) }));
         }
+        let transfer_bandwidth = self.context.state().transfer_bandwidth(message.node);
         if let Some(reserves) = self.context.state().reserves_of(message.node) {
             for event in &mut message.events {
                 if let ReportEvent::Info(info) | ReportEvent::Full { info, .. } = event {
@@ -75,7 +77,7 @@ impl Handler<Report> for ClusterActor {
         let observed =
             if is_measurement { Arc::make_mut(&mut self.observed) } else { self.observed_mut() };
         let node = message.node;
-        reply.send(Ok(observed.apply_report(message)));
+        reply.send(Ok(ReportAnswer { ack: observed.apply_report(message), transfer_bandwidth }));
         if let Some(known) = self.observed.node(node).filter(|known| known.connected) {
             self.context.down_nodes.record_report(node.into(), known.boot);
         }

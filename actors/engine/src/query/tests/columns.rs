@@ -257,6 +257,7 @@ fn columns_of_a_node() {
         "cpu_speed": 1, "exclusive_storage": false, "fence_address": "", "fence_agent": "",
         "fence_options": "", "fence_plug": "", "fence_user": "", "oob_program": "", "ovs": false,
         "ovs_link": "", "ovs_name": "switch1", "reboot_timeout": 900, "shutdown_policy": "stop",
+        "parallel_migrations": 4, "transfer_bandwidth": 0, "transfer_streams": 4,
         "spindle_count": 1, "ssh_port": 22, "watchdog": false, "watchdog_timeout": 30,
     });
     expected["fencing"] = json!("none");
