@@ -2,6 +2,7 @@
 //!
 //! A disk that is read completely is split into aligned blobs, so that identical disks share them.
 //! If a disk's changes are known, only they are read, and small changes are packed into one blob.
+//! A [sample](crate::sample) of the rest is compared with the previous backup first.
 
 use std::collections::{HashSet, VecDeque};
 use std::io;
@@ -20,6 +21,7 @@ use crate::error::{BackupError, io_error};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};
 use crate::pending::Change;
 use crate::repository::{BackupHeader, Entry, OpenRepository, PruneMarker, StoredDisk, blob_name};
+use crate::sample::{self, Sample};
 use crate::seal::BlobId;
 use crate::source::Source;
 use crate::step_size::StepSize;
@@ -33,7 +35,15 @@ const BLOBS_PER_STEP_MAX: usize = 64;
 /// Changed ranges are rounded to this size, so that a source cannot grow a map without limit.
 const PART_BYTES_MIN: u64 = 4096;
 
+/// A disk is read in full if that was last done this long ago, which ends the effect of any change
+/// that the samples have missed.
+const FULL_READ_INTERVAL: Duration = Duration::from_secs(28 * 24 * 60 * 60);
+
 static ZEROS: [u8; 4096] = [0; 4096];
+
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()])
+}
 
 /// The latest backup of an instance, on which the next one builds.
 pub struct BaseBackup {
@@ -95,12 +105,26 @@ impl BaseBackup {
         }
     }
 
-    /// Returns the base's id and the length of `disk` in it, in bytes, if the disk can be backed up
-    /// incrementally from there.
+    /// The id of the base, if there is one.
     #[must_use]
-    pub fn incremental_base(&self, disk: DiskUuid) -> Option<(BackupId, u64)> {
-        let (stored, map) = self.disks.iter().find(|(stored, _)| stored.uuid == disk)?;
-        self.id.filter(|_| !map.is_fragmented(stored.bytes)).zip(Some(stored.bytes))
+    pub fn id(&self) -> Option<BackupId> {
+        self.id
+    }
+
+    /// Takes the map of a disk of `length` bytes, if the backup `id` may build on it. Also returns
+    /// the last backup that has read it in full.
+    fn take_map(
+        &mut self,
+        disk: DiskUuid,
+        length: u64,
+        id: BackupId,
+    ) -> Option<(DiskMap, BackupId)> {
+        let position = self.disks.iter().position(|(stored, _)| stored.uuid == disk)?;
+        let (stored, map) = self.disks.swap_remove(position);
+        let read_in_full = stored.read_in_full.or(self.id)?;
+        let age = Duration::from_micros(id.0.saturating_sub(read_in_full.0));
+        let is_usable = stored.bytes == length && !map.is_fragmented(length);
+        (is_usable && age < FULL_READ_INTERVAL).then_some((map, read_in_full))
     }
 }
 
@@ -110,9 +134,33 @@ pub struct DiskSource {
     pub uuid: DiskUuid,
     /// Reads the disk's content.
     pub source: Box<dyn Source>,
-    /// Whether the source yields only the ranges that changed since
-    /// [`BaseBackup::incremental_base`].
-    pub is_incremental: bool,
+    /// Its changes since the [`BaseBackup`], if they are known. It may be read in full anyway.
+    pub changes: Option<DiskChanges>,
+}
+
+/// What has changed on a disk since a backup.
+pub struct DiskChanges {
+    base_disk: DiskUuid,
+    /// Sorted, and without overlaps.
+    ranges: Vec<Range<u64>>,
+}
+
+impl DiskChanges {
+    /// Takes the changed byte ranges, in any order. `base_disk` is the id that the disk has in that
+    /// backup: a move gives it a new one.
+    #[must_use]
+    pub fn new(base_disk: DiskUuid, mut ranges: Vec<Range<u64>>) -> Self {
+        ranges.retain(|range| !range.is_empty());
+        ranges.sort_by_key(|range| range.start);
+        ranges.dedup_by(|next, previous| {
+            let is_joined = next.start <= previous.end;
+            if is_joined {
+                previous.end = previous.end.max(next.end);
+            }
+            is_joined
+        });
+        Self { base_disk, ranges }
+    }
 }
 
 /// Identifies a new backup and says how its disks were captured.
@@ -136,7 +184,10 @@ struct Chunk {
 
 /// Reads a disk from start to end and splits it into blobs.
 struct Chunker {
-    disk: DiskSource,
+    uuid: DiskUuid,
+    source: Box<dyn Source>,
+    /// `None` if the disk is read in full.
+    increment: Option<Increment>,
     length: u64,
     position: u64,
     /// The range that is being read.
@@ -144,17 +195,33 @@ struct Chunker {
     /// The ranges read so far. They replace the same ranges of the old map.
     changed: Vec<Range<u64>>,
     pending: Chunk,
-    old_map: DiskMap,
     new_map: DiskMap,
     read_bytes: u64,
 }
 
+/// What an incremental backup of a disk builds on.
+struct Increment {
+    old_map: DiskMap,
+    read_in_full: BackupId,
+    ranges: Vec<Range<u64>>,
+    /// Those that have not been compared yet.
+    samples: Vec<Sample>,
+}
+
 impl Chunker {
+    /// The first range to read that ends after the position, and the size to round it to.
+    fn next_part(&mut self) -> io::Result<(Option<Range<u64>>, u64)> {
+        let Some(Increment { ranges, .. }) = &self.increment else {
+            return Ok((self.source.next_part(self.position)?, BLOB_BYTES));
+        };
+        let next = ranges.get(ranges.partition_point(|range| range.end <= self.position));
+        Ok((next.cloned(), PART_BYTES_MIN))
+    }
+
     /// The next range to read. It never crosses a blob boundary.
     fn next_range(&mut self) -> io::Result<Option<Range<u64>>> {
         if self.position >= self.part.end && self.position < self.length {
-            let unit = if self.disk.is_incremental { PART_BYTES_MIN } else { BLOB_BYTES };
-            let part = self.disk.source.next_part(self.position)?;
+            let (part, unit) = self.next_part()?;
             let part = part.unwrap_or(self.length..self.length);
             self.part = part.start..part.end.next_multiple_of(unit).min(self.length);
             let start = if part.is_empty() { self.length } else { part.start / unit * unit };
@@ -169,7 +236,7 @@ impl Chunker {
     fn next_chunk(&mut self, mut content: Vec<u8>) -> io::Result<Option<Chunk>> {
         while let Some(piece) = self.next_range()? {
             content.resize((piece.end - piece.start) as usize, 0);
-            self.disk.source.read(piece.start, &mut content)?;
+            self.source.read(piece.start, &mut content)?;
             self.read_bytes += content.len() as u64;
             match self.changed.last_mut() {
                 Some(last) if last.end == piece.start => last.end = piece.end,
@@ -177,7 +244,7 @@ impl Chunker {
             }
             let extent =
                 Extent { start: piece.start, length: content.len() as u32, blob: 0, offset: 0 };
-            if content.chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()]) {
+            if is_zero(&content) {
                 return Ok(Some(Chunk::default()));
             } else if content.len() as u64 == BLOB_BYTES {
                 return Ok(Some(Chunk { content, extents: vec![extent] }));
@@ -208,6 +275,7 @@ pub struct CreateOperation {
     known_blobs: Mutex<HashSet<BlobId>>,
     total_bytes: u64,
     step_size: StepSize,
+    warnings: Vec<String>,
 }
 
 impl CreateOperation {
@@ -215,7 +283,7 @@ impl CreateOperation {
     ///
     /// # Errors
     /// [`BackupError::Io`] if a disk's size cannot be read. [`BackupError::Settings`] if a disk is
-    /// too large, or is incremental and has a different size than in `base`.
+    /// too large.
     pub fn new(
         repository: OpenRepository,
         mut base: BaseBackup,
@@ -226,25 +294,25 @@ impl CreateOperation {
         let BackupMetadata { uuid, instance, id, capture } = metadata;
         let known = base.disks.iter().flat_map(|(_, map)| map.blobs.iter().copied()).collect();
         let mut chunkers = VecDeque::new();
-        for (index, mut disk) in disks.into_iter().enumerate() {
-            let reject = |reason| Err(BackupError::Settings(format!("disk {index} {reason}")));
-            let length = disk.source.length().map_err(io_error("measure", "a disk"))?;
-            let is_same =
-                |entry: &&mut (StoredDisk, _)| (entry.0.uuid, entry.0.bytes) == (disk.uuid, length);
-            let old_map = match base.disks.iter_mut().find(is_same) {
-                _ if length > DISK_SIZE_MAX.bytes() => return reject("is larger than 16 TiB"),
-                _ if !disk.is_incremental => DiskMap::default(),
-                Some((_, map)) => std::mem::take(map),
-                None => return reject("has another size than in the previous backup"),
-            };
+        for (index, DiskSource { uuid, mut source, changes }) in disks.into_iter().enumerate() {
+            let length = source.length().map_err(io_error("measure", "a disk"))?;
+            if length > DISK_SIZE_MAX.bytes() {
+                return Err(BackupError::Settings(format!("disk {index} is larger than 16 TiB")));
+            }
+            let increment = changes.and_then(|DiskChanges { base_disk, ranges }| {
+                let (old_map, read_in_full) = base.take_map(base_disk, length, id)?;
+                let samples = sample::choose(&old_map, &ranges, length, id);
+                Some(Increment { old_map, read_in_full, ranges, samples })
+            });
             chunkers.push_back(Chunker {
-                disk,
+                uuid,
+                source,
+                increment,
                 length,
                 position: 0,
                 part: 0..0,
                 changed: Vec::new(),
                 pending: Chunk::default(),
-                old_map,
                 new_map: DiskMap::default(),
                 read_bytes: 0,
             });
@@ -261,6 +329,7 @@ impl CreateOperation {
             },
             total_bytes: chunkers.iter().map(|cutter| cutter.length).sum(),
             step_size: StepSize::new(BLOBS_PER_STEP_MAX),
+            warnings: Vec::new(),
             pruning: base.pruning,
             rewrites: base.rewrites_blobs,
             known_blobs: Mutex::new(known),
@@ -277,6 +346,47 @@ impl CreateOperation {
         let has = || self.repository.store.has(&name).map_err(io_error("look for", &name));
         let is_needed = is_new && (self.rewrites || !has()?);
         Ok((id, if is_needed { self.repository.put(&name, content)? } else { 0 }))
+    }
+
+    /// Compares the disk's next samples with the base. If one differs, the disk is read in full.
+    fn compare_samples(&mut self, cutter: &mut Chunker) -> Result<(), BackupError> {
+        let Some(Increment { old_map, samples, .. }) = &mut cutter.increment else { return Ok(()) };
+        let disk = format!("disk {}", self.header.disks.len());
+        let next = samples.split_off(samples.len().saturating_sub(self.step_size.n_blobs()));
+        let read = next.into_iter().map(|sample| {
+            let mut content = vec![0; (sample.bytes.end - sample.bytes.start) as usize];
+            cutter.read_bytes += content.len() as u64;
+            cutter.source.read(sample.bytes.start, &mut content).map(|()| (sample, content))
+        });
+        let differences = map_in_parallel(self.repository.store.n_workers(), read, |read| {
+            let (sample, content) = read.map_err(io_error("read", &disk))?;
+            let is_equal = match sample.stored {
+                Some(extent) => {
+                    let blob = self.repository.read_blob(&old_map.blobs[extent.blob as usize])?;
+                    extent.slice_of(&blob) == Some(&content)
+                }
+                None => is_zero(&content),
+            };
+            Ok::<_, BackupError>((!is_equal).then_some(sample.bytes.start))
+        });
+        let reason = match differences.map(|found| found.into_iter().flatten().min()) {
+            Ok(None) => return Ok(()),
+            Ok(Some(offset)) => format!(
+                "something other than its guest has changed it near byte {offset}. Earlier \
+                 incremental backups may lack such changes"
+            ),
+            Err(error) if error.is_data_loss() => {
+                self.rewrites = true;
+                self.known_blobs.get_mut().clear();
+                // The later disks must not rely on a base that is damaged.
+                self.chunkers.iter_mut().for_each(|later| later.increment = None);
+                format!("the previous backup cannot be restored: {error}")
+            }
+            Err(error) => return Err(error),
+        };
+        self.warnings.push(format!("All of {disk} is read: {reason}"));
+        cutter.increment = None;
+        Ok(())
     }
 
     /// Stores the disk's next blobs. Returns whether the end of the disk was reached.
@@ -307,8 +417,11 @@ impl CreateOperation {
     /// Adds a finished disk to the header. Its map is always written, never shared with an older
     /// copy.
     fn add_disk(&mut self, cutter: Chunker) -> Result<(), BackupError> {
-        let mut disk = StoredDisk { uuid: cutter.disk.uuid, bytes: cutter.length, map: Vec::new() };
-        let map = cutter.old_map.patch(&cutter.changed, cutter.new_map);
+        let (old_map, read_in_full) =
+            cutter.increment.map(|increment| (increment.old_map, increment.read_in_full)).unzip();
+        let mut disk =
+            StoredDisk { uuid: cutter.uuid, bytes: cutter.length, map: Vec::new(), read_in_full };
+        let map = old_map.unwrap_or_default().patch(&cutter.changed, cutter.new_map);
         for part in map.encode().chunks(BLOB_BYTES as usize) {
             let id = self.repository.keys.hash_blob(part);
             self.header.sent_bytes += self.repository.put(&blob_name(&id), part)?;
@@ -354,11 +467,18 @@ impl BackupOperation for CreateOperation {
         self.step_size.adapt(last_step);
     }
 
+    fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+
     fn step(&mut self) -> Result<Progress, BackupError> {
         let Some(mut cutter) = self.chunkers.pop_front() else {
             return self.finish().map(Progress::Done);
         };
-        if self.advance(&mut cutter)? {
+        if cutter.increment.as_ref().is_some_and(|increment| !increment.samples.is_empty()) {
+            self.compare_samples(&mut cutter)?;
+            self.chunkers.push_front(cutter);
+        } else if self.advance(&mut cutter)? {
             self.add_disk(cutter)?;
         } else {
             self.chunkers.push_front(cutter);

@@ -106,7 +106,8 @@ impl Store for Directory {
         None
     }
 
+    /// Four hide the latency of NFS. More use more cores, but leave most of them to the guests.
     fn n_workers(&self) -> usize {
-        4
+        std::thread::available_parallelism().map_or(0, |cores| cores.get() / 4).clamp(4, 8)
     }
 }

@@ -15,7 +15,7 @@ mod create;
 mod directory;
 mod error;
 mod map;
-mod nbd;
+
 mod nbd_server;
 mod pending;
 mod prune;
@@ -23,6 +23,7 @@ mod reader;
 mod repository;
 mod restore;
 mod s3;
+mod sample;
 mod seal;
 mod source;
 mod step_size;
@@ -31,15 +32,15 @@ mod store;
 mod tests;
 mod verify;
 
-pub use create::{BackupMetadata, BaseBackup, CreateOperation, DiskSource};
+pub use create::{BackupMetadata, BaseBackup, CreateOperation, DiskChanges, DiskSource};
 pub use error::BackupError;
-pub use nbd::NbdSource;
+
 pub use nbd_server::BackupNbdServer;
 pub use prune::PruneOperation;
 pub use reader::Reader;
 pub use repository::{BackupHeader, FORMAT_VERSION, OpenRepository};
 pub use restore::RestoreOperation;
-pub use source::{FilePrefix, FileRanges, Source};
+pub use source::{FilePrefix, Source};
 pub use verify::VerifyOperation;
 
 /// A long repository operation. It only makes progress while `step` runs.
@@ -53,6 +54,11 @@ pub trait BackupOperation: Send {
 
     /// Says how long the last step took, so that steps can be smaller if the repository is slow.
     fn adapt_step_size(&mut self, _last_step: std::time::Duration) {}
+
+    /// Returns the warnings for the user that the steps have found since the last call.
+    fn take_warnings(&mut self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Cleans up after a failure or cancellation, so that other operations are not blocked.
     ///

@@ -55,6 +55,9 @@ pub(crate) struct StoredDisk {
     pub(crate) bytes: u64,
     /// The blobs that contain the disk's map.
     pub(crate) map: Vec<BlobId>,
+    /// For an incremental backup: the last backup that has read the whole disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) read_in_full: Option<BackupId>,
 }
 
 /// The prune marker. A backup is only valid if the marker was inactive and unchanged throughout.
@@ -291,6 +294,20 @@ impl OpenRepository {
         } else {
             Err(BackupError::Damaged(name))
         }
+    }
+
+    /// Like [`Self::read_blob`], into a buffer for the largest blob. Returns the blob's part of it.
+    pub(crate) fn read_blob_into<'a>(
+        &self,
+        id: &BlobId,
+        buffer: &'a mut [u8],
+    ) -> RepositoryResult<&'a [u8]> {
+        let name = blob_name(id);
+        let object = self.store.get(&name).map_err(io_error("read", &name))?;
+        let mut object = object.ok_or_else(|| BackupError::Missing(name.clone()))?;
+        let content = self.keys.decrypt(&name, &mut object).and_then(|plain| plain.unpack(buffer));
+        let content = content.filter(|content| self.keys.hash_blob(content) == *id);
+        content.ok_or(BackupError::Damaged(name))
     }
 
     pub(crate) fn read_map(&self, disk: &StoredDisk) -> RepositoryResult<DiskMap> {

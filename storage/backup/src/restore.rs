@@ -5,20 +5,25 @@ use std::ops::Range;
 use std::time::Duration;
 
 use gantry_host::BulkWriter;
+use gantry_host::fs::direct_io::{AlignedBuffer, DirectFile};
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::progress::Activity;
+use parking_lot::Mutex;
 
 use crate::error::{BackupError, io_error};
-use crate::map::DiskMap;
+use crate::map::{BLOB_BYTES, DiskMap, Extent};
 use crate::repository::{Entry, OpenRepository, blob_name};
 use crate::source::Source;
 use crate::step_size::StepSize;
 use crate::store::map_in_parallel;
 use crate::{BackupOperation, Progress, format_mib};
 
-/// How many blobs a step keeps in memory.
-const BLOBS_PER_STEP_MAX: usize = 32;
+/// The most blobs per step. A higher value delays cancellation; a lower one costs more flushes.
+const BLOBS_PER_STEP_MAX: usize = 256;
+
+/// Shorter extents go through the page cache, because each direct write waits for the disk.
+const DIRECT_WRITE_BYTES_MIN: usize = 256 << 10;
 
 /// How many bytes a step zeroes. Some storage has to write them all.
 const STEP_ZERO_BYTES: u64 = 256 << 20;
@@ -27,7 +32,9 @@ const STEP_ZERO_BYTES: u64 = 256 << 20;
 pub struct RestoreOperation {
     repository: OpenRepository,
     entry: Option<Entry>,
-    target: File,
+    target: DirectFile,
+    /// One for each thread that has run.
+    buffers: Mutex<Vec<AlignedBuffer>>,
     /// The disk's map, with the extents sorted by blob.
     map: DiskMap,
     n_done: usize,
@@ -72,7 +79,8 @@ impl RestoreOperation {
         Ok(Self {
             repository,
             entry,
-            target,
+            target: DirectFile::for_writing(target).map_err(io_error("open", "the disk"))?,
+            buffers: Mutex::default(),
             map,
             n_done: 0,
             done_bytes: 0,
@@ -84,37 +92,51 @@ impl RestoreOperation {
 
     fn write_blobs(&mut self) -> Result<(), BackupError> {
         let next = self.map.extents[self.n_done..].chunk_by(|a, b| a.blob == b.blob);
-        let fetched = map_in_parallel(
-            self.repository.store.n_workers(),
-            next.take(self.step_size.n_blobs()),
-            |extents| {
-                let id = &self.map.blobs[extents[0].blob as usize];
-                self.repository.read_blob(id).map(|content| (id, content, extents))
-            },
-        );
-        if let (Err(error), Some(entry)) = (&fetched, &self.entry)
+        let next = next.take(self.step_size.n_blobs());
+        let written = map_in_parallel(self.repository.store.n_workers(), next, |extents| {
+            let unused = self.buffers.lock().pop();
+            let mut buffer = unused.unwrap_or_else(|| AlignedBuffer::new(BLOB_BYTES));
+            self.write_blob(extents, &mut buffer)?;
+            self.buffers.lock().push(buffer);
+            Ok::<_, BackupError>(extents)
+        });
+        if let (Err(error), Some(entry)) = (&written, &self.entry)
             && error.is_data_loss()
         {
             // The repository may be read-only, and the loss is the error that matters.
             let _recorded = self.repository.record_damage(entry);
         }
-        let fetched = fetched?;
-        // Write on this thread, so that writing stops when the job is abandoned.
-        let writer = BulkWriter::new(&self.target);
-        for (id, content, extents) in fetched {
-            for extent in extents {
-                let part = extent.slice_of(&content);
-                let part = part.ok_or_else(|| BackupError::Damaged(blob_name(id)))?;
-                writer.write(extent.start, part).map_err(io_error("write", "the disk"))?;
-                self.done_bytes += u64::from(extent.length);
-            }
-            self.n_done += extents.len();
+        for extent in written?.into_iter().flatten() {
+            self.done_bytes += u64::from(extent.length);
+            self.n_done += 1;
+        }
+        Ok(())
+    }
+
+    /// Fetches a blob, and writes its extents.
+    fn write_blob(
+        &self,
+        extents: &[Extent],
+        buffer: &mut AlignedBuffer,
+    ) -> Result<(), BackupError> {
+        let id = &self.map.blobs[extents[0].blob as usize];
+        let content = self.repository.read_blob_into(id, buffer.slice_mut(BLOB_BYTES))?;
+        for extent in extents {
+            let part = extent.slice_of(content);
+            let part = part.ok_or_else(|| BackupError::Damaged(blob_name(id)))?;
+            let write = |file: &File| BulkWriter::new(file).write(extent.start, part);
+            let written = if part.len() >= DIRECT_WRITE_BYTES_MIN {
+                self.target.with_descriptor(&(extent.start..extent.end()), write)
+            } else {
+                write(&self.target.buffered)
+            };
+            written.map_err(io_error("write", "the disk"))?;
         }
         Ok(())
     }
 
     fn write_zeros(&mut self) -> Result<(), BackupError> {
-        let writer = BulkWriter::new(&self.target);
+        let writer = BulkWriter::new(&self.target.buffered);
         let mut budget = STEP_ZERO_BYTES;
         while let Some(gap) = self.zeros.pop_if(|_| budget > 0) {
             let end = gap.end.min(gap.start + budget);
@@ -139,13 +161,13 @@ impl BackupOperation for RestoreOperation {
         } else if !self.zeros.is_empty() {
             self.write_zeros()?;
         } else {
-            self.target.sync_all().map_err(io_error("flush", "the disk"))?;
+            self.target.buffered.sync_all().map_err(io_error("flush", "the disk"))?;
             return Ok(Progress::Done(format!(
                 "Restored {} of data",
                 format_mib(self.total_bytes)
             )));
         }
-        self.target.sync_data().map_err(io_error("flush", "the disk"))?;
+        self.target.buffered.sync_data().map_err(io_error("flush", "the disk"))?;
         Ok(Progress::running(Activity::Restore, self.done_bytes, self.total_bytes))
     }
 }

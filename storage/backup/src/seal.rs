@@ -105,16 +105,44 @@ impl Keys {
 
     /// Decrypts an object. Returns `None` if it is damaged or belongs to another name or key.
     pub(crate) fn open(&self, name: &str, mut object: Vec<u8>) -> Option<Vec<u8>> {
+        let decrypted = self.decrypt(name, &mut object)?;
+        let mut content = vec![0; decrypted.length.min(OBJECT_BYTES_MAX as usize)];
+        decrypted.unpack(&mut content)?;
+        Some(content)
+    }
+
+    /// Like [`Self::open`], but in place, and without decompressing.
+    pub(crate) fn decrypt<'a>(&self, name: &str, object: &'a mut [u8]) -> Option<Decrypted<'a>> {
         let (header, body) = object.split_at_mut_checked(HEADER_BYTES)?;
         let (key, nonce) = self.cipher(header)?;
         match key.open_in_place(nonce, Aad::from(name), body).ok()?.split_first()? {
-            (&CODEC_PLAIN, content) => Some(content.to_vec()),
+            (&CODEC_PLAIN, data) => Some(Decrypted { data, length: data.len(), is_lz4: false }),
             (&CODEC_LZ4, rest) => {
-                let (length, block) = rest.split_first_chunk()?;
-                let length = u64::from(u32::from_le_bytes(*length)).min(OBJECT_BYTES_MAX);
-                lz4_flex::block::decompress(block, length as usize).ok()
+                let (length, data) = rest.split_first_chunk()?;
+                Some(Decrypted { data, length: u32::from_le_bytes(*length) as usize, is_lz4: true })
             }
             _ => None,
         }
+    }
+}
+
+/// The data of an object.
+pub(crate) struct Decrypted<'a> {
+    data: &'a [u8],
+    /// The length of the content.
+    length: usize,
+    is_lz4: bool,
+}
+
+impl Decrypted<'_> {
+    /// Writes the content to the start of `buffer`. Returns `None` if it is damaged or too long.
+    pub(crate) fn unpack<'a>(&self, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+        let content = buffer.get_mut(..self.length)?;
+        if !self.is_lz4 {
+            content.copy_from_slice(self.data);
+        } else if lz4_flex::block::decompress_into(self.data, content).ok()? != self.length {
+            return None;
+        }
+        Some(content)
     }
 }

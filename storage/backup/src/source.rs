@@ -5,13 +5,14 @@ use std::io::{self, Seek, SeekFrom};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
+use gantry_host::nbd::NbdClient;
+
 /// A disk that does not change while it is read.
 pub trait Source: Send + Sync {
     /// Returns the disk's length in bytes.
     fn length(&mut self) -> io::Result<u64>;
 
-    /// Returns the first range that ends after `from` and has to be read: one that may contain
-    /// data or, for an incremental backup, one that has changed. `from` never decreases.
+    /// Returns the first range that ends after `from` and may contain data. `from` never decreases.
     fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>>;
 
     /// Fills `bytes` with the data at `offset`.
@@ -49,21 +50,17 @@ impl Source for FilePrefix {
     }
 }
 
-/// Reads only the given byte ranges of a file. They must be sorted by their starts.
-pub struct FileRanges(pub File, pub std::collections::VecDeque<Range<u64>>);
-
-impl Source for FileRanges {
+impl Source for NbdClient {
     fn length(&mut self) -> io::Result<u64> {
-        self.0.length()
+        Ok(Self::length(self))
     }
 
     fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
-        while self.1.pop_front_if(|part| part.end <= from || part.start == part.end).is_some() {}
-        Ok(self.1.front().cloned())
+        Self::next_part(self, from)
     }
 
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, bytes)
+        Self::read(self, offset, bytes)
     }
 }
 

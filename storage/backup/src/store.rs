@@ -2,6 +2,7 @@
 
 use std::io;
 
+use gantry_host::stall::inherit_watchdog;
 use parking_lot::Mutex;
 
 /// The maximum size of an object. The header of an instance with the largest disks takes 1 MiB.
@@ -60,7 +61,8 @@ impl BufferPool {
     }
 }
 
-/// Applies `work` to the items on several threads. The results are in no particular order.
+/// Applies `work` to the items on several threads. The results are in no particular order. If the
+/// caller's work is abandoned, the writes of these threads fail too.
 pub(crate) fn map_in_parallel<I: Iterator + Send, T: Send, E: Send>(
     n_workers: usize,
     items: I,
@@ -74,7 +76,8 @@ pub(crate) fn map_in_parallel<I: Iterator + Send, T: Send, E: Send>(
         results.inspect_err(|_| *lock() = None)
     };
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..n_workers).map(|_| scope.spawn(worker)).collect();
+        let threads: Vec<_> =
+            (0..n_workers).map(|_| scope.spawn(inherit_watchdog(worker))).collect();
         let mut results = Vec::new();
         for thread in threads {
             results.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);

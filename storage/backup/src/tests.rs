@@ -4,6 +4,7 @@
 //! `cargo xtask lab s3` runs them this way against Ceph's gateway.
 
 mod faults;
+mod untracked_writes;
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
@@ -28,23 +29,6 @@ struct Fixture {
     dir: tempfile::TempDir,
     /// The id of the instance `web1`.
     instance: InstanceUuid,
-}
-
-/// The content of a disk and the ranges that have changed.
-struct ChangedDisk(Vec<u8>, Vec<Range<u64>>);
-
-impl Source for ChangedDisk {
-    fn length(&mut self) -> io::Result<u64> {
-        self.0.length()
-    }
-
-    fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
-        Ok(self.1.iter().filter(|range| range.end > from).min_by_key(|range| range.start).cloned())
-    }
-
-    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        Source::read(&mut self.0, offset, bytes)
-    }
 }
 
 fn web1() -> InstanceName {
@@ -94,11 +78,12 @@ impl Fixture {
         &self,
         id: u64,
         disk: Box<dyn Source>,
-        is_incremental: bool,
+        changes: Option<Vec<Range<u64>>>,
         full: bool,
     ) -> CreateOperation {
         let base = BaseBackup::find(&self.open(), &web1(), BackupId(id), full).expect("read");
-        let disks = vec![DiskSource { uuid: DISK, source: disk, is_incremental }];
+        let changes = changes.map(|ranges| DiskChanges::new(DISK, ranges));
+        let disks = vec![DiskSource { uuid: DISK, source: disk, changes }];
         let metadata = BackupMetadata {
             uuid: self.instance,
             instance: web1(),
@@ -109,7 +94,7 @@ impl Fixture {
     }
 
     fn back_up(&self, id: u64, disk: &[u8]) {
-        run(self.begin(id, Box::new(disk.to_vec()), false, false)).expect("stored");
+        run(self.begin(id, Box::new(disk.to_vec()), None, false)).expect("stored");
     }
 
     fn restore(&self, id: u64, length: usize) -> Result<Vec<u8>, BackupError> {
@@ -197,8 +182,7 @@ fn every_backup_of_a_chain_of_random_changes_is_restored_after_the_others_are_go
             disk[start..end].copy_from_slice(&new);
             changes.push(start as u64..end as u64);
         }
-        run(fixture.begin(id, Box::new(ChangedDisk(disk.clone(), changes)), true, false))
-            .expect("stored");
+        run(fixture.begin(id, Box::new(disk.clone()), Some(changes), false)).expect("stored");
         versions.push(disk.clone());
     }
     for (id, version) in (0..).zip(&versions) {
@@ -224,9 +208,10 @@ fn scattered_changes_cost_only_their_own_size() {
         disk[start] ^= 1;
     }
     let changes = starts.map(|start| start as u64..start as u64 + 8192).collect();
-    run(fixture.begin(2, Box::new(ChangedDisk(disk, changes)), true, false)).expect("stored");
+    run(fixture.begin(2, Box::new(disk), Some(changes), false)).expect("stored");
     let [read, sent] = fixture.bytes_read_and_sent();
-    assert!(read == 4 * 8192 && sent < 5 * 8192, "{read} {sent}");
+    // Up to six samples of 4 KiB are read too.
+    assert!((4 * 8192..=7 * 8192).contains(&read) && sent < 5 * 8192, "{read} {sent}");
 }
 
 #[test]
@@ -286,7 +271,7 @@ fn any_object_that_is_changed_exchanged_or_lost_is_found_and_a_full_backup_repai
             assert!(matches!(fixture.verify(), Err(BackupError::VerificationFailed(..))));
             assert!(fixture.restore(1, disk.len()).is_err());
         }
-        run(fixture.begin(2, Box::new(disk.clone()), false, true)).expect("stored");
+        run(fixture.begin(2, Box::new(disk.clone()), None, true)).expect("stored");
         fixture.verify().expect("both are intact");
     }
 }
@@ -294,7 +279,7 @@ fn any_object_that_is_changed_exchanged_or_lost_is_found_and_a_full_backup_repai
 #[test]
 fn a_backup_fails_if_the_repository_was_pruned_meanwhile() {
     let fixture = Fixture::new();
-    let mut create = fixture.begin(1, Box::new(random_bytes(1, MIB)), false, false);
+    let mut create = fixture.begin(1, Box::new(random_bytes(1, MIB)), None, false);
     create.step().expect("its blobs are stored");
     fixture.remove_backups(&[]).expect("pruned");
     assert!(matches!(run(create), Err(BackupError::Pruning)));
@@ -382,7 +367,7 @@ fn padding_is_not_backed_up() {
     let fixture = Fixture::new();
     let mut file = tempfile::tempfile().expect("made");
     file.write_all(b"content and padding").expect("written");
-    run(fixture.begin(1, Box::new(FilePrefix(file, 7)), false, false)).expect("stored");
+    run(fixture.begin(1, Box::new(FilePrefix(file, 7)), None, false)).expect("stored");
     assert_eq!(fixture.restore(1, 7).expect("fits"), b"content");
 }
 
