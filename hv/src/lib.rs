@@ -16,6 +16,7 @@
 #![warn(missing_docs)]
 
 mod blocking;
+pub mod changes;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod console;
@@ -41,12 +42,14 @@ pub use contract::capabilities::{
     GuestAgent, GuestPorts, Hotplug, NewDevice, Pause, Reset, SerialConsole, Throttle,
 };
 pub use contract::epoch::{outcome_for_other_epoch, outcome_without_guest, unknown_outcome};
-pub use contract::fleecing::{Fleecing, FleecingDisk, FleecingExports, FleecingRequest};
+pub use contract::fleecing::{
+    DirtyExport, Fleecing, FleecingDisk, FleecingExports, FleecingRequest,
+};
 pub use contract::handover::{HandedOver, Handover};
 pub use contract::live_copy::{CopyTarget, DiskCopy, Freeze, LiveCopy, Quiesce, QuiesceReason};
 pub use contract::migration::{
-    DirectSwitchover, Endpoint, LiveMigration, MigrationChannel, MigrationIntent,
-    OutgoingMigration, PostCopy, Progress,
+    DirectSwitchover, Endpoint, LiveMigration, MigrationChannel, MigrationIntent, MigrationSockets,
+    OutgoingMigration, ParallelMigration, PostCopy, Progress,
 };
 pub use contract::overlays::Overlays;
 pub use contract::{

@@ -7,8 +7,7 @@
 //! ```
 //!
 //! This needs QEMU 7.1. A backup job would be simpler, but it fails the guest's writes when its
-//! target fails. A checkpoint is a dirty bitmap. It keeps recording during later backups, so a
-//! failed backup loses nothing.
+//! target fails.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::DiskMode;
@@ -16,24 +15,21 @@ use gantry_model::ids::{DiskUuid, InstanceUuid};
 
 use super::mirror::current_disk_node;
 use super::resize::virtual_size;
-use crate::contract::fleecing::{Fleecing, FleecingDisk, FleecingExports, FleecingRequest};
+use super::tracking::CHANGES_BITMAP;
+use crate::changes::ChangeRecord;
+use crate::contract::fleecing::{
+    DirtyExport, Fleecing, FleecingDisk, FleecingExports, FleecingRequest,
+};
 use crate::error::{HvError, io_error};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::hotplug::close_image;
 use crate::kvm::lifecycle::watch::AttachedGuest;
-use crate::kvm::qmp::block::{
-    BlockDeviceInfo, BlockDirtyBitmapAdd, BlockDirtyBitmapMerge, BlockDirtyBitmapRemove,
-    BlockExportAdd, BlockdevAdd, NbdServerStop, QueryBlock,
-};
+use crate::kvm::qmp::block::{BlockExportAdd, BlockdevAdd, NbdServerStop, QueryBlock};
 use crate::kvm::qmp::blockdev::{
     BlockDriver, Blockdev, CacheOptions, DirtyBitmap, Discard, OnCbwError,
 };
 use crate::kvm::qmp::machine::{QomSet, QueryVersion};
 use crate::kvm::run_dir::RunDir;
-
-/// Bytes per bit of a dirty bitmap, which costs 16 MiB of memory per TiB. With a higher value,
-/// small writes would make backups several times as large as the changes.
-const BITMAP_GRANULARITY_BYTES: u32 = 8192;
 
 /// How long a guest write may wait for the scratch file before the fleecing image is invalidated.
 /// Linux resets a disk after 30 s.
@@ -48,24 +44,9 @@ const CLUSTER_BYTES: u64 = 64 << 10;
 /// QEMU 8 is untested and treated like 7.
 const FIRST_FIXED_VERSION: u64 = 9;
 
-/// The name of the bitmap with the changes up to the time of the fleecing image.
-const CHANGES_BITMAP: &str = "changes";
-
 /// Returns the name of a disk's auxiliary block node. QEMU allows at most 31 characters.
 pub(crate) fn aux_node_name(role: &str, disk: DiskUuid) -> String {
     format!("{role}-{:.25}", disk.0.simple().to_string())
-}
-
-fn bitmap_names<'a>(nodes: &'a [BlockDeviceInfo], name: &str) -> Vec<&'a str> {
-    let matching = nodes.iter().filter(|node| node.is_named(name));
-    matching
-        .flat_map(|node| &node.dirty_bitmaps)
-        .filter_map(|bitmap| bitmap.name.as_deref())
-        .collect()
-}
-
-async fn remove_bitmap(guest: &AttachedGuest, node: &str, name: &str) -> Result<(), HvError> {
-    guest.execute(BlockDirtyBitmapRemove { node, name }).await
 }
 
 /// Switches the device that uses block node `from` to `to`. Returns false if no device uses `from`.
@@ -82,38 +63,6 @@ pub(crate) async fn redirect_device(
     };
     let change = QomSet { path: &path, property: "drive", value: to };
     guest.execute_slow(change).await.map(|()| true)
-}
-
-/// Creates the new checkpoint and removes older ones of the series, except `since`. Returns whether
-/// it could also create the bitmap of the changes after `since`.
-async fn create_checkpoint(
-    guest: &AttachedGuest,
-    request: &FleecingRequest<'_>,
-    disk: &str,
-    bitmaps: Vec<&str>,
-    since: Option<&str>,
-) -> Result<bool, HvError> {
-    let name = |checkpoint: &str| format!("backup-{}-{checkpoint}", request.series);
-    let since = since.map(name).filter(|bitmap| bitmaps.contains(&bitmap.as_str()));
-    for bitmap in &bitmaps {
-        if bitmap.starts_with(&name("")) && since.as_deref() != Some(*bitmap) {
-            remove_bitmap(guest, disk, bitmap).await?;
-        }
-    }
-    let add = async |name: &str, disabled: bool| {
-        let new = BlockDirtyBitmapAdd {
-            node: disk,
-            name,
-            granularity: BITMAP_GRANULARITY_BYTES,
-            disabled,
-        };
-        guest.execute_slow(new).await
-    };
-    add(&name(request.checkpoint), false).await?;
-    let Some(since) = since else { return Ok(false) };
-    add(CHANGES_BITMAP, true).await?;
-    let merge = BlockDirtyBitmapMerge { node: disk, target: CHANGES_BITMAP, bitmaps: vec![since] };
-    guest.execute_slow(merge).await.map(|()| true)
 }
 
 impl KvmHypervisor {
@@ -156,8 +105,8 @@ impl KvmHypervisor {
         &self,
         guest: &AttachedGuest,
         request: &FleecingRequest<'_>,
-        FleecingDisk { disk, since }: &FleecingDisk,
-    ) -> Result<bool, HvError> {
+        fleeced @ FleecingDisk { disk, .. }: &FleecingDisk,
+    ) -> Result<Option<DirtyExport>, HvError> {
         let record = guest.record();
         let nodes = guest.query_block_nodes().await?;
         let disk_node = current_disk_node(&record, *disk)?;
@@ -177,26 +126,18 @@ impl KvmHypervisor {
             .iter()
             .any(|volume| volume.uuid == *disk && volume.mode == DiskMode::Ro)
         {
-            return guest.execute_slow(export).await.map(|()| false);
+            return guest.execute_slow(export).await.map(|()| None);
         }
         let missing = || HvError::NoSuchDisk { instance: record.spec.instance, disk: *disk };
         let bytes = virtual_size(&nodes, &disk_node).ok_or_else(missing)?;
-        let since = since
-            .as_ref()
-            .filter(|(_, length)| *length == bytes)
-            .map(|(checkpoint, _)| checkpoint.as_str());
-        let has_changes =
-            create_checkpoint(guest, request, &disk_node, bitmap_names(&nodes, &disk_node), since)
-                .await?;
+        let earlier = guest.add_checkpoint(request.checkpoint, fleeced).await?;
         self.add_scratch(guest, request.scratch, &scratch, bytes).await?;
-        let bitmap = has_changes
-            .then(|| DirtyBitmap { node: disk_node.clone(), name: CHANGES_BITMAP.to_owned() });
+
         let driver = BlockDriver::CopyBeforeWrite {
             file: disk_node.clone(),
             target: scratch,
             on_cbw_error: OnCbwError::BreakSnapshot,
             cbw_timeout: SCRATCH_TIMEOUT_SECONDS,
-            bitmap: bitmap.clone(),
         };
         let filter = Blockdev {
             discard: Some(Discard::Unmap),
@@ -209,9 +150,11 @@ impl KvmHypervisor {
         let access =
             Blockdev::new(BlockDriver::SnapshotAccess { file: filter_node }).with_name(&image_node);
         guest.execute_slow(BlockdevAdd(access)).await?;
-        let export =
-            BlockExportAdd { node_name: &image_node, bitmaps: Vec::from_iter(bitmap), ..export };
-        guest.execute_slow(export).await.map(|()| has_changes)
+        let changes = earlier.map(|earlier| DirtyExport { earlier, bitmap: CHANGES_BITMAP.into() });
+        let bitmaps =
+            changes.iter().map(|_| DirtyBitmap::new(&disk_node, CHANGES_BITMAP)).collect();
+        guest.execute_slow(BlockExportAdd { node_name: &image_node, bitmaps, ..export }).await?;
+        Ok(changes)
     }
 
     /// Closes all fleecing images. Operations that they would block call this first, because the
@@ -231,10 +174,7 @@ impl KvmHypervisor {
             redirect_device(guest, &filter_node, &disk_node).await?;
             close_image(guest, &filter_node).await?;
             close_image(guest, &scratch).await?;
-            if bitmap_names(&guest.query_block_nodes().await?, &disk_node).contains(&CHANGES_BITMAP)
-            {
-                remove_bitmap(guest, &disk_node, CHANGES_BITMAP).await?;
-            }
+            guest.remove_bitmaps(&disk_node, |name| name == CHANGES_BITMAP).await?;
         }
         self.update_record(guest, |record| record.disk_ops.is_fleecing = false).await
     }
@@ -250,13 +190,12 @@ impl Fleecing for KvmHypervisor {
             self.update_record(guest, |record| record.disk_ops.is_fleecing = true).await?;
             let major = guest.execute(QueryVersion).await?.qemu.major;
             let mut images = FleecingExports {
-                socket: self.serve_nbd(guest).await?,
-                bitmaps: Vec::new(),
+                socket: guest.serve_nbd().await?,
+                changes: Vec::new(),
                 read_boundary_bytes: (major < FIRST_FIXED_VERSION).then_some(CLUSTER_BYTES),
             };
             for disk in request.disks {
-                let has_changes = self.open_fleecing_image(guest, request, disk).await?;
-                images.bitmaps.push(has_changes.then(|| CHANGES_BITMAP.to_owned()));
+                images.changes.push(self.open_fleecing_image(guest, request, disk).await?);
             }
             Ok(images)
         }))
@@ -272,5 +211,17 @@ impl Fleecing for KvmHypervisor {
                 closed => closed,
             }
         })
+    }
+
+    fn continue_changes(
+        &self,
+        instance: InstanceUuid,
+        disk: DiskUuid,
+        file: Option<std::path::PathBuf>,
+        record: ChangeRecord,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.with_guest(instance, async move |guest| {
+            guest.continue_changes(disk, file, record).await
+        }))
     }
 }

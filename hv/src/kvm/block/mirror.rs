@@ -319,32 +319,9 @@ impl KvmHypervisor {
         .await
     }
 
-    /// Starts QEMU's NBD server, and returns the path of its socket.
-    pub(crate) async fn serve_nbd(
-        &self,
-        guest: &AttachedGuest,
-    ) -> Result<std::path::PathBuf, HvError> {
-        // A server runs only if an earlier attempt started it.
-        let _not_running = guest.execute(NbdServerStop).await;
-        // The daemon binds the socket, because QEMU's user may not be allowed to.
-        let listen = |dir: &crate::kvm::RunDir| {
-            let path = dir.nbd_socket();
-            let bound = gantry_host::fs::durable::remove(&path)
-                .and_then(|()| std::os::unix::net::UnixListener::bind(&path));
-            bound.map(OwnedFd::from).map_err(io_error("listen at", &path))
-        };
-        guest
-            .pass_fd(NBD_FD_NAME, self.in_run_dir(&self.run_dir(guest.instance()), listen).await?)
-            .await?;
-        guest
-            .execute(NbdServerStart { addr: SocketAddressLegacy::Fd { str: NBD_FD_NAME } })
-            .await?;
-        Ok(self.run_dir(guest.instance()).nbd_socket())
-    }
-
     async fn export_disks(&self, guest: &AttachedGuest) -> Result<Endpoint, HvError> {
         crate::kvm::lifecycle::tpm::check_copyable(&guest.record().spec, |_| true)?;
-        let path = self.serve_nbd(guest).await?;
+        let path = guest.serve_nbd().await?;
         for (position, disk) in disks_with_positions(&guest.record().spec) {
             let export = BlockExportAdd {
                 id: &copy_node_name(disk.uuid.0),
@@ -359,12 +336,34 @@ impl KvmHypervisor {
     }
 }
 
+impl AttachedGuest {
+    /// Starts QEMU's NBD server, and returns the path of its socket.
+    pub(crate) async fn serve_nbd(&self) -> Result<std::path::PathBuf, HvError> {
+        // A server runs only if an earlier attempt started it.
+        let _not_running = self.execute(NbdServerStop).await;
+        // The daemon binds the socket, because QEMU's user may not be allowed to.
+        let listen = |dir: &crate::kvm::RunDir| {
+            let path = dir.nbd_socket();
+            let bound = gantry_host::fs::durable::remove(&path)
+                .and_then(|()| std::os::unix::net::UnixListener::bind(&path));
+            bound.map(OwnedFd::from).map_err(io_error("listen at", &path))
+        };
+        self.pass_fd(NBD_FD_NAME, self.in_run_dir(listen).await?).await?;
+        self.execute(NbdServerStart { addr: SocketAddressLegacy::Fd { str: NBD_FD_NAME } }).await?;
+        Ok(self.run_dir().nbd_socket())
+    }
+}
+
 /// Removes the NBD exports. The guest's devices cannot use their disks while these exist.
 async fn end_export(guest: &AttachedGuest) -> Result<(), HvError> {
     wait_until_loaded(guest).await?;
     let stopped = guest.execute_slow(NbdServerStop).await;
     let remaining = guest.execute(QueryBlockExports).await?;
-    if remaining.is_empty() { Ok(()) } else { stopped }
+    if !remaining.is_empty() {
+        stopped?;
+    }
+    // The copy has written every block, and the guest none.
+    guest.track_from_arrival().await
 }
 
 impl LiveCopy for KvmHypervisor {

@@ -5,3 +5,4 @@ pub(crate) mod mirror;
 pub(crate) mod overlays;
 pub(crate) mod quiesce;
 pub(crate) mod resize;
+pub(crate) mod tracking;

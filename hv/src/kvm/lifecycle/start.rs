@@ -26,6 +26,7 @@ use crate::kvm::lifecycle::probe::{ProbeResult, QEMU_PACKAGE};
 use crate::kvm::lifecycle::records::{GuestRecord, MARKER_ENV_VAR};
 use crate::kvm::lifecycle::taps::NicPlan;
 use crate::kvm::lifecycle::watch::{AttachedGuest, Monitor};
+use crate::kvm::migration::multifd::incoming_options;
 use crate::kvm::qmp::QmpClient;
 use crate::kvm::qmp::machine::{Cont, RunState};
 use crate::kvm::run_dir::RunDir;
@@ -205,7 +206,7 @@ impl KvmHypervisor {
         record: &GuestRecord,
         resources: HostResources<'_>,
     ) -> Result<AttachedGuest, HvError> {
-        let HostResources { disks, netdevs, display, run_as, routes } = resources;
+        let HostResources { disks, netdevs, display, run_as, routes, channels } = resources;
         let spec = &record.spec;
         let params = &self.with_iso_paths(&record.qemu_params()?)?;
         let to_write = record.clone();
@@ -221,6 +222,7 @@ impl KvmHypervisor {
             command =
                 command.arg("-incoming").arg(format!("unix:{}", dir.incoming_socket().display()));
         }
+        command = command.args(incoming_options(channels));
         let command = self.config.scopes.wrap(command, record, "guest");
         let command = command.env(MARKER_ENV_VAR, record.marker.to_string());
         match self.config.runner.run(command).await {
@@ -251,6 +253,11 @@ impl KvmHypervisor {
             super::memory::send_balloon_target(&attached, memory).await?;
         }
         self.finish_start_requests(&attached).await?;
+        if record.incoming {
+            attached.track_from_arrival().await?;
+        } else {
+            attached.track_from_start(disks).await;
+        }
         Ok(attached)
     }
 
@@ -398,6 +405,7 @@ impl PreparedStart {
             display: &self.preflight.display,
             run_as: &self.run_as.options,
             routes,
+            channels: 0,
         }
     }
 }
@@ -411,6 +419,14 @@ pub(crate) struct HostResources<'a> {
     /// QEMU's options for dropping privileges.
     run_as: &'a [String],
     routes: Routes,
+    /// The multifd channels of an incoming guest.
+    channels: u8,
+}
+
+impl HostResources<'_> {
+    pub(crate) fn with_channels(self, channels: u8) -> Self {
+        Self { channels, ..self }
+    }
 }
 
 /// Chooses the accelerator from the guest's `kvm_flag` and the result of the probe.

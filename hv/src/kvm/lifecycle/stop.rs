@@ -65,6 +65,7 @@ impl KvmHypervisor {
         let acpi = kvm_params(&attached.record().spec).is_ok_and(|params| params.acpi);
         let state = attached.query_run_state().await;
         if state.as_ref().is_ok_and(|state| *state == RunState::Shutdown) {
+            attached.read_last_changes().await;
             // The guest has powered off. The signal is for a QEMU that was told not to exit.
             return attached.process().terminate().is_ok();
         }
@@ -93,6 +94,7 @@ impl KvmHypervisor {
         let name = &attached.record().spec.name;
         let to_error = |attempt| move |source| HvError::Process { attempt, instance, source };
         attached.mark_stop_requested();
+        Box::pin(attached.read_last_changes()).await;
         // End swtpm before QEMU asks it to shut down.
         super::tpm::kill(&*self.config.blocking, &self.run_dir(instance), &attached.record())
             .await?;

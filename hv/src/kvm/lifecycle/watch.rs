@@ -15,9 +15,11 @@ use tokio::net::UnixStream;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::AbortHandle;
 
+use crate::changes::ChangeRecords;
 use crate::console::{Console, ConsoleHub};
 use crate::contract::{GuestChange, HvEvent};
 use crate::error::{HvError, QmpError};
+use crate::kvm::block::tracking::Tracking;
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIMEOUT, in_run_dir};
 use crate::kvm::lifecycle::records::GuestRecord;
@@ -71,6 +73,8 @@ struct Shared {
     migration_changed: Arc<Notify>,
     events: broadcast::Sender<HvEvent>,
     exited: watch::Sender<bool>,
+    blocking: Arc<dyn Blocking>,
+    tracking: Tracking,
 }
 
 impl Shared {
@@ -130,6 +134,7 @@ impl KvmHypervisor {
         };
         let epoch = record.spec.epoch;
         let attached = self.attach(dir, record, process, monitor, None, began);
+        attached.resume_tracking().await;
         if began {
             self.send_event(HvEvent { instance, epoch, change });
         }
@@ -161,10 +166,11 @@ impl KvmHypervisor {
             migration_changed: Arc::default(),
             events: self.events.clone(),
             exited: watch::Sender::new(false),
+            blocking: Arc::clone(&self.config.blocking),
+            tracking: Tracking::new(ChangeRecords::new(&self.config.base)),
         });
         let watcher = Watcher {
             shared: Arc::clone(&shared),
-            blocking: Arc::clone(&self.config.blocking),
             runner: Arc::clone(&self.config.runner),
             began,
             shut_down: false,
@@ -195,6 +201,27 @@ impl AttachedGuest {
 
     pub(crate) fn process(&self) -> &ProcessIdentity {
         &self.shared.process
+    }
+
+    pub(crate) fn run_dir(&self) -> &RunDir {
+        &self.shared.dir
+    }
+
+    /// Runs blocking `work` on the guest's run directory.
+    pub(crate) async fn in_run_dir<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&RunDir) -> Result<T, HvError> + Send + 'static,
+    ) -> Result<T, HvError> {
+        in_run_dir(&*self.shared.blocking, &self.shared.dir, work).await
+    }
+
+    pub(crate) fn tracking(&self) -> &Tracking {
+        &self.shared.tracking
+    }
+
+    /// Whether the guest has ended, and its QEMU only waits for [`Self::end_powered_off`].
+    pub(crate) fn awaits_end(&self, state: &RunState) -> bool {
+        matches!(state, RunState::Shutdown | RunState::GuestPanicked) && self.tracking().is_active()
     }
 
     pub(crate) fn is_alive(&self) -> Result<bool, HvError> {
@@ -316,7 +343,6 @@ impl AttachedGuest {
 /// The task that translates QMP events into guest events, and records the guest's exit.
 struct Watcher {
     shared: Arc<Shared>,
-    blocking: Arc<dyn Blocking>,
     runner: Arc<dyn CommandRunner>,
     began: bool,
     shut_down: bool,
@@ -340,6 +366,10 @@ impl Watcher {
             if let Some(mut events) = monitor_events.take() {
                 while let Some(event) = events.recv().await {
                     self.handle_event(&event);
+                    let has_ended = matches!(event, QmpEvent::Shutdown { .. } | QmpEvent::Panic);
+                    if has_ended && self.shared.tracking.is_active() {
+                        Box::pin(self.guest().end_powered_off()).await;
+                    }
                 }
                 self.set_monitor(None);
                 if self.exits_within(EXIT_GRACE_PERIOD).await {
@@ -351,6 +381,7 @@ impl Watcher {
             {
                 Ok((client, events)) => {
                     tracing::info!(%instance, "connected to the monitor of a guest again");
+                    self.shared.tracking.forget_last_read();
                     self.set_monitor(Some(client));
                     monitor_events = Some(events);
                 }
@@ -364,7 +395,13 @@ impl Watcher {
         }
         // Boxed, here and above, so that these futures take no memory while the guest runs.
         Box::pin(self.save_console_output()).await;
+        Box::pin(self.guest().close_records()).await;
         Box::pin(self.handle_exit()).await;
+    }
+
+    /// A handle that owns no tasks.
+    fn guest(&self) -> AttachedGuest {
+        AttachedGuest { shared: Arc::clone(&self.shared), tasks: Vec::new() }
     }
 
     /// Saves the last console output, which often explains a crash, so that it survives a restart
@@ -374,7 +411,8 @@ impl Watcher {
             return;
         };
         let path = self.shared.dir.console_file();
-        let write = gantry_host::run_blocking(&*self.blocking, || std::fs::write(path, output));
+        let write =
+            gantry_host::run_blocking(&*self.shared.blocking, || std::fs::write(path, output));
         if let Ok(Err(error)) = write.await {
             let instance = &self.shared.record().spec.name;
             tracing::warn!(%instance, %error, "could not save the last console output");
@@ -422,6 +460,7 @@ impl Watcher {
 
     fn handle_event(&mut self, event: &QmpEvent) {
         if *event == QmpEvent::Resume {
+            self.shared.tracking.forget_last_read();
             self.correct_clock();
         }
         let change = match event {
@@ -432,6 +471,11 @@ impl Watcher {
             QmpEvent::Resume => GuestChange::Resumed,
             // A shutdown also stops the CPUs, but it has already been reported.
             QmpEvent::Stop if self.shut_down => return,
+            // Ending a QEMU that has paused is a second shutdown.
+            QmpEvent::Shutdown { .. } if self.shut_down && self.shared.tracking.is_active() => {
+                return;
+            }
+            QmpEvent::Panic => return,
             QmpEvent::Stop if self.shared.expects_switchover.swap(false, Ordering::Relaxed) => {
                 return self.report_stop_later();
             }
@@ -485,12 +529,14 @@ impl Watcher {
             );
         }
         let record = self.shared.record();
-        if let Err(error) = clean_up_after_exit(&*self.blocking, &self.shared.dir, &record).await {
+        if let Err(error) =
+            clean_up_after_exit(&*self.shared.blocking, &self.shared.dir, &record).await
+        {
             let instance = &record.spec.name;
             tracing::warn!(%instance, %error, "could not clean up after a guest");
         }
         let epoch = record.spec.epoch;
-        let recorded = in_run_dir(&*self.blocking, &self.shared.dir, move |dir| {
+        let recorded = in_run_dir(&*self.shared.blocking, &self.shared.dir, move |dir| {
             let detail = dir.read_log_tail();
             dir.record_exit(epoch).map(|_| detail)
         });

@@ -43,7 +43,7 @@ pub(crate) struct BlockDirtyBitmapAdd<'a> {
 pub(crate) struct BlockDirtyBitmapMerge<'a> {
     pub(crate) node: &'a str,
     pub(crate) target: &'a str,
-    pub(crate) bitmaps: Vec<String>,
+    pub(crate) bitmaps: Vec<DirtyBitmap>,
 }
 
 #[derive(Serialize)]

@@ -63,8 +63,6 @@ pub(crate) enum BlockDriver {
         on_cbw_error: OnCbwError,
         /// In seconds.
         cbw_timeout: u32,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        bitmap: Option<DirtyBitmap>,
     },
     File {
         filename: String,
@@ -83,6 +81,10 @@ pub(crate) enum BlockDriver {
         export: Option<String>,
         /// How many seconds requests wait for a lost server.
         reconnect_delay: u32,
+    },
+    /// A disk of `size` bytes that stores nothing.
+    NullCo {
+        size: u64,
     },
     Qcow2 {
         file: String,
@@ -133,6 +135,12 @@ pub(crate) enum OnCbwError {
 pub(crate) struct DirtyBitmap {
     pub(crate) node: String,
     pub(crate) name: String,
+}
+
+impl DirtyBitmap {
+    pub(crate) fn new(node: &str, name: &str) -> Self {
+        Self { node: node.to_owned(), name: name.to_owned() }
+    }
 }
 
 #[derive(Serialize)]

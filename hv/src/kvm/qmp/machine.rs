@@ -29,7 +29,9 @@ commands! {
     "query-hotpluggable-cpus": QueryHotpluggableCpus => Vec<HotpluggableCpu>;
     "query-status": QueryStatus => StatusInfo;
     "query-version": QueryVersion => VersionInfo;
+    "quit": Quit;
     "remove-fd": RemoveFd;
+    "set-action": SetAction;
     "set_password": SetPassword<'_>;
     "stop": Stop;
     "system_powerdown": SystemPowerdown;
@@ -112,6 +114,15 @@ pub(crate) struct QomSet<'a> {
     pub(crate) path: &'a str,
     pub(crate) property: &'a str,
     pub(crate) value: &'a str,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Quit;
+
+#[derive(Serialize)]
+pub(crate) struct SetAction {
+    /// What QEMU does when the guest powers off: `poweroff` or `pause`.
+    pub(crate) shutdown: &'static str,
 }
 
 #[derive(Serialize)]
