@@ -214,6 +214,7 @@ pub async fn a_lost_migration_is_resolved(pair: &mut dyn MigrationFixture) {
         from: NodeUuid(Uuid::nil()),
         with_disks: false,
         direct_switchover: false,
+        channels: 0,
     };
     assert_eq!(live_migration(&guest.target).recover(MigrationIntent::Accept(&accept)).await, done);
     let migrate = InstanceMigrate {
@@ -223,7 +224,7 @@ pub async fn a_lost_migration_is_resolved(pair: &mut dyn MigrationFixture) {
         live: true,
         with_disks: false,
         target: NodeUuid(Uuid::nil()),
-        target_address: String::new(),
+        target_address: Default::default(),
         limits: MigrationLimits::from_hvparams(&guest.spec.hvparams),
         report_after: Millis(0),
         stage: gantry_model::rpc::calls::MigrationStage::Send,

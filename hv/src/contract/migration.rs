@@ -13,7 +13,9 @@
 //! for a migration that always converges. With [`DirectSwitchover`], the source node triggers the
 //! last step, which shortens the guest's pause.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::GuestSpec;
@@ -21,10 +23,11 @@ use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{InstanceAccept, InstanceMigrate, MigrationLimits, Recovery};
 use gantry_model::rpc::facts::MovableGuest;
 use tokio::net::UnixStream;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 use crate::contract::Device;
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::shutdown_timeout::ShutdownDeadline;
 
 /// A migration intent whose result was not recorded.
@@ -53,11 +56,50 @@ pub trait MigrationChannel: Send + Sync {
     /// Fails if the endpoint cannot be reached.
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>>;
 
+    /// Like [`Self::open`], with this many further connections. The hypervisor makes its own
+    /// sockets for them, and sends those to the channel.
+    ///
+    /// # Errors
+    /// Fails if the endpoint cannot be reached, or if this channel has only one connection.
+    fn open_parallel(
+        &self,
+        _n_channels: u8,
+    ) -> BoxFuture<'_, Result<oneshot::Sender<MigrationSockets>, HvError>> {
+        let source = ErrorKind::Unsupported.into();
+        Box::pin(async { Err(io_error("open", "several connections".as_ref())(source)) })
+    }
+
     /// Announces that the guest is fully sent, and that only [`LiveMigration::resume`] can resume
     /// it here. A successful [`LiveMigration::migrate`] says the same, so a hypervisor calls this
     /// only if it knows sooner. It must then leave the guest stopped even if `migrate` fails.
     fn announce_completion(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
+    }
+}
+
+/// The sockets on which a hypervisor sends a guest.
+#[derive(Debug)]
+pub struct MigrationSockets {
+    /// Carries everything but the memory in `channels`, and the target's replies.
+    pub main: UnixStream,
+    /// Each carries a part of the memory. The endpoint must get their connections after the main
+    /// one.
+    pub channels: Vec<UnixStream>,
+}
+
+/// How long a hypervisor's queue of new connections may be full, and how often that is checked.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
+const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+async fn connect(path: &Path) -> std::io::Result<UnixStream> {
+    let deadline = Instant::now() + BACKLOG_TIMEOUT;
+    loop {
+        match UnixStream::connect(path).await {
+            Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < deadline => {
+                tokio::time::sleep(BACKLOG_POLL_INTERVAL).await;
+            }
+            connected => return connected,
+        }
     }
 }
 
@@ -68,11 +110,7 @@ impl MigrationChannel for Endpoint {
                 Self::Socket(path) => path.as_path(),
                 Self::SharedStore => Path::new(""),
             };
-            UnixStream::connect(path).await.map_err(|source| HvError::Io {
-                attempt: "send a guest to",
-                path: path.to_owned(),
-                source,
-            })
+            connect(path).await.map_err(io_error("send a guest to", path))
         })
     }
 }
@@ -173,10 +211,30 @@ pub trait LiveMigration: Send + Sync {
         None
     }
 
+    /// Migration over several connections, if the hypervisor supports it.
+    fn parallel(&self) -> Option<&dyn ParallelMigration> {
+        None
+    }
+
     /// The direct switchover, if the hypervisor supports it.
     fn direct_switchover(&self) -> Option<&dyn DirectSwitchover> {
         None
     }
+}
+
+/// The target's side of a migration with [`MigrationLimits::channels`].
+pub trait ParallelMigration: Send + Sync {
+    /// Like [`LiveMigration::accept`], for an endpoint that gets this many further connections. The
+    /// guest counts as arrived only when all of them have delivered their part.
+    ///
+    /// # Errors
+    /// As for `accept`.
+    fn accept_parallel<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+        disks: &'a [Device],
+        n_channels: u8,
+    ) -> BoxFuture<'a, Result<Endpoint, HvError>>;
 }
 
 /// The target's side of a switchover that does not wait for the master.

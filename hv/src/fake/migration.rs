@@ -147,6 +147,7 @@ impl LiveMigration for FakeHypervisor {
             let guest = self.lookup(instance).await?.guest;
             Ok(guest.map(|guest| MovableGuest {
                 non_live_reason: None,
+                supports_channels: false,
                 report: guest_report(&guest),
                 machine: None,
                 version: VERSION.to_owned(),

@@ -130,7 +130,7 @@ impl KvmHypervisor {
         spec.balloon = (used < spec.memory).then_some(used);
 
         self.release_vnc_port(&source, &spec).await?;
-        self.accept_guest(&spec, &devices, Routes::Deferred).await?;
+        self.accept_guest(&spec, &devices, Routes::Deferred, 0).await?;
         self.permit(instance, epoch).await?;
         let target = self.connect_to_own(&spec).await?;
         let paused_at =

@@ -270,6 +270,13 @@ impl KvmHypervisor {
         attached: &AttachedGuest,
     ) -> Result<Option<GuestReport>, HvError> {
         let run_state = attached.query_run_state().await;
+        if run_state.as_ref().is_ok_and(|state| attached.awaits_end(state)) {
+            // Its task has missed the event if the daemon was down.
+            Box::pin(attached.end_powered_off()).await;
+            if attached.wait_for_exit().await {
+                return Ok(None);
+            }
+        }
         let is_unresponsive = run_state.is_err();
         let state = match run_state {
             Ok(state) if state != RunState::Running && self.is_incoming(attached).await? => {

@@ -6,6 +6,8 @@
 //! means only that everything was written to the connection.
 
 pub(crate) mod blockers;
+mod convergence;
+pub(crate) mod multifd;
 pub(crate) mod post_copy;
 mod switchover;
 pub(crate) mod versions;
@@ -19,9 +21,10 @@ use gantry_model::rpc::calls::{CallOutcome, MigrationStage, Recovery};
 use gantry_model::rpc::facts::MovableGuest;
 use gantry_model::rpc::report::GuestState;
 use tokio::net::UnixStream;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use self::convergence::Convergence;
 use super::lifecycle::taps::Routes;
 use super::qmp::block::BlockdevSetActive;
 use super::qmp::machine::{Cont, QomGet, QueryStatus, QueryVersion, RunState, Stop, VersionTriple};
@@ -32,8 +35,8 @@ use super::qmp::migration::{
 use crate::contract::Device;
 use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
 use crate::contract::migration::{
-    DirectSwitchover, Endpoint, LiveMigration, MigrationChannel, MigrationIntent,
-    OutgoingMigration, PostCopy, Progress,
+    DirectSwitchover, Endpoint, LiveMigration, MigrationChannel, MigrationIntent, MigrationSockets,
+    OutgoingMigration, ParallelMigration, PostCopy, Progress,
 };
 use crate::error::{HvError, QmpError};
 use crate::kvm::cmdline::kvm_params;
@@ -72,6 +75,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The name under which the migration socket is passed to QEMU.
 pub(super) const MIGRATION_FD_NAME: &str = "migration";
+
+/// An open way to the target node.
+enum Connection {
+    /// A socket that QEMU is given.
+    Single(UnixStream),
+    /// Takes the sockets that QEMU makes.
+    Parallel(oneshot::Sender<MigrationSockets>),
+}
 
 impl MigrationInfo {
     pub(super) fn progress(&self) -> Progress {
@@ -128,6 +139,7 @@ impl KvmHypervisor {
             version,
             compatible_versions,
             non_live_reason,
+            supports_channels: multifd::is_supported(attached.record().isolation),
             spec,
         }))
     }
@@ -137,6 +149,7 @@ impl KvmHypervisor {
         spec: &GuestSpec,
         disks: &[Device],
         routes: Routes,
+        n_channels: u8,
     ) -> Result<Endpoint, HvError> {
         let prepared = self.prepare(spec, disks).await?;
         let dir = self.run_dir(spec.instance);
@@ -161,7 +174,9 @@ impl KvmHypervisor {
         }
         self.reject_stale_epoch(&dir, spec).await?;
         let record = GuestRecord { incoming: true, ..prepared.record(spec) };
-        let launched = self.launch(&dir, &record, prepared.host_resources(routes)).await;
+        let launched = self
+            .launch(&dir, &record, prepared.host_resources(routes).with_channels(n_channels))
+            .await;
         let ready = match launched {
             Ok(attached) => {
                 let attached = &*slot.insert(attached);
@@ -191,6 +206,7 @@ impl KvmHypervisor {
         let params = kvm_params(&record.spec)?;
         let display = self.resolve_display(&record.spec, params).await?;
         self.configure_qemu(attached, params, &display).await?;
+        attached.track_from_arrival().await?;
         set_capabilities(attached, &[]).await?;
         self.enable_post_copy(attached).await
     }
@@ -228,8 +244,11 @@ impl KvmHypervisor {
         if migration.timeout.state() == DeadlineState::Canceled {
             return Err(HvError::MigrationCanceled { instance });
         }
-        let stream = channel.open().await?;
-        let sent = match self.start_sending(&migration, stream).await {
+        let connection = match migration.limits.channels {
+            0 => Connection::Single(channel.open().await?),
+            n_channels => Connection::Parallel(channel.open_parallel(n_channels).await?),
+        };
+        let sent = match self.start_sending(&migration, connection).await {
             Ok(completion) => self.wait_until_sent(&mut migration, completion).await,
             Err(error) => Err(error),
         };
@@ -249,14 +268,10 @@ impl KvmHypervisor {
     async fn start_sending(
         &self,
         migration: &OutgoingMigration,
-        stream: UnixStream,
+        connection: Connection,
     ) -> Result<watch::Receiver<bool>, HvError> {
         let instance = migration.instance;
-        let file = stream.into_std().map_err(|source| HvError::Io {
-            attempt: "pass on",
-            path: "the connection of a migration".into(),
-            source,
-        })?;
+        let n_channels = migration.limits.channels;
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         let Some(attached) = self.refresh_slot(&self.run_dir(instance), &mut slot).await? else {
@@ -280,6 +295,7 @@ impl KvmHypervisor {
             // QEMU then pauses the guest, and waits before it releases the disks.
             (Capability::PauseBeforeSwitchover, migration.with_disks),
             (Capability::AutoConverge, migration.limits.throttles),
+            (Capability::Multifd, n_channels > 0),
             (Capability::Xbzrle, migration.limits.sends_differences),
             (Capability::PostcopyRam, migration.limits.post_copy),
             // QEMU then completes only when the target has loaded the guest.
@@ -290,6 +306,7 @@ impl KvmHypervisor {
             downtime_limit: migration.limits.downtime.0,
             max_bandwidth: migration.limits.bandwidth.bytes(),
             max_postcopy_bandwidth: migration.limits.bandwidth.bytes(),
+            multifd_channels: (n_channels > 0).then_some(n_channels),
         };
         attached.execute(limits).await?;
         if !migration.live {
@@ -298,10 +315,17 @@ impl KvmHypervisor {
         if migration.limits.direct_switchover {
             attached.expect_switchover();
         }
-        attached.pass_fd(MIGRATION_FD_NAME, file.into()).await?;
         let completion = attached.watch_migration_completion();
-        let uri = format!("fd:{MIGRATION_FD_NAME}");
-        attached.execute(Migrate { uri: &uri, resume: false }).await?;
+        match connection {
+            Connection::Single(socket) => {
+                let uri = post_copy::pass_socket(attached, socket).await?;
+                attached.execute(Migrate { uri: &uri, resume: false }).await?;
+            }
+            // If the channel has failed meanwhile, the sockets close and QEMU reports that.
+            Connection::Parallel(channel) => {
+                drop(channel.send(multifd::start(attached, n_channels).await?));
+            }
+        }
         Ok(completion)
     }
 
@@ -315,6 +339,7 @@ impl KvmHypervisor {
         let instance = migration.instance;
         let mut last_progress = Progress::default();
         let mut progressed_at = Instant::now();
+        let mut convergence = Convergence::new(progressed_at);
         loop {
             let polled = tokio::select! {
                 biased;
@@ -339,6 +364,15 @@ impl KvmHypervisor {
                             Ok(()) => continue,
                             Err(error) => return self.abort_migration(error, instance).await,
                         }
+                    }
+                    MigrationStatus::Active
+                        if !migration.limits.post_copy
+                            && convergence.is_hopeless(info, Instant::now()) =>
+                    {
+                        let reason = convergence::explain(info, migration.limits);
+                        return self
+                            .abort_migration(HvError::NotSent { instance, reason }, instance)
+                            .await;
                     }
                     MigrationStatus::Completed => return Ok(()),
                     MigrationStatus::Cancelled | MigrationStatus::Failed => {
@@ -698,7 +732,7 @@ impl LiveMigration for KvmHypervisor {
         spec: &'a GuestSpec,
         disks: &'a [Device],
     ) -> BoxFuture<'a, Result<Endpoint, HvError>> {
-        Box::pin(self.accept_guest(spec, disks, Routes::AtLaunch))
+        Box::pin(self.accept_guest(spec, disks, Routes::AtLaunch, 0))
     }
 
     fn migrate<'a>(
@@ -734,6 +768,10 @@ impl LiveMigration for KvmHypervisor {
     }
 
     fn post_copy(&self) -> Option<&dyn PostCopy> {
+        Some(self)
+    }
+
+    fn parallel(&self) -> Option<&dyn ParallelMigration> {
         Some(self)
     }
 

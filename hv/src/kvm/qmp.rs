@@ -47,6 +47,8 @@ pub enum QmpEvent {
     BalloonChange,
     /// The status of a migration has changed.
     Migration,
+    /// The guest has reported a panic.
+    Panic,
     /// The machine was reset, by the guest or by a command.
     Reset,
     /// The virtual CPUs have started.
@@ -71,6 +73,7 @@ impl QmpEvent {
     fn parse(name: &str, data: &Value) -> Self {
         match name {
             "BALLOON_CHANGE" => Self::BalloonChange,
+            "GUEST_PANICKED" => Self::Panic,
             "MIGRATION" => Self::Migration,
             "RESET" => Self::Reset,
             "RESUME" | "WAKEUP" => Self::Resume,

@@ -283,6 +283,7 @@ impl LiveMigration for Managed {
                 version: self.core.driver.version().await?,
                 compatible_versions,
                 non_live_reason,
+                supports_channels: false,
                 spec: guest.spec.clone(),
             }))
         })

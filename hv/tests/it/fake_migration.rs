@@ -122,7 +122,7 @@ async fn a_migration_whose_agent_died_is_resolved() {
         live: true,
         with_disks: false,
         target: NodeUuid(Uuid::nil()),
-        target_address: String::new(),
+        target_address: Default::default(),
         limits: MigrationLimits::from_hvparams(&spec(1).hvparams),
         report_after: Millis(0),
         stage: gantry_model::rpc::calls::MigrationStage::Send,

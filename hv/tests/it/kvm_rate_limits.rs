@@ -118,6 +118,7 @@ async fn an_interrupted_accept_sets_the_limits_when_it_is_recovered_or_repeated(
         from: NodeUuid(Uuid::nil()),
         with_disks: false,
         direct_switchover: false,
+        channels: 0,
     };
     // The first round launches QEMU.
     for recovers in [false, true, false] {

@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
+use gantry_hv::changes::{Checkpoint, CheckpointRequest};
 use gantry_hv::conformance::Fixture;
 use gantry_hv::{ConsoleStream, Device, HvError, Hypervisor};
+use gantry_model::config::backups::BackupId;
 use gantry_model::config::{GuestSpec, Volume};
 use gantry_model::ids::DiskUuid;
 use gantry_model::units::MiB;
@@ -108,10 +110,11 @@ async fn leftover_fleecing_images_do_not_prevent_a_resize() {
     let (spec, disks, mut console) = start_guest(&mut fixture).await;
     let hv = fixture.hypervisor();
     let scratch = tempfile::tempdir().expect("made");
-    let viewed = [gantry_hv::FleecingDisk { disk: spec.disks[0].uuid, since: None }];
+    let viewed = [gantry_hv::FleecingDisk { disk: spec.disks[0].uuid, mark: None, file: None }];
     let scratch = &scratch.path().join("scratch");
-    let request =
-        gantry_hv::FleecingRequest { series: "s", checkpoint: "m", scratch, disks: &viewed };
+    let new = Checkpoint { series: 1, backup: BackupId(1) };
+    let checkpoint = &CheckpointRequest { new, base: None, other_series: Vec::new() };
+    let request = gantry_hv::FleecingRequest { checkpoint, scratch, disks: &viewed };
     hv.fleecing().expect("kvm can").open(spec.instance, &request).await.expect("open");
     extend(&disks, MiB(3));
     resize(&*hv, &spec.disks[0], MiB(3)).await.expect("told");

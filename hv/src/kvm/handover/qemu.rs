@@ -148,6 +148,7 @@ impl Qemu {
             downtime_limit,
             max_bandwidth: 0,
             max_postcopy_bandwidth: 0,
+            multifd_channels: None,
         })
         .await
     }
@@ -205,6 +206,7 @@ impl Qemu {
             Capability::AutoConverge,
             Capability::Events,
             Capability::LateBlockActivate,
+            Capability::Multifd,
             Capability::PauseBeforeSwitchover,
             Capability::PostcopyRam,
             Capability::ReturnPath,

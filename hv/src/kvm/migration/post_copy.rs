@@ -55,7 +55,10 @@ pub(crate) async fn check_hotplug_allowed(guest: &AttachedGuest) -> Result<(), H
     Ok(())
 }
 
-async fn pass_socket(guest: &AttachedGuest, socket: UnixStream) -> Result<String, HvError> {
+pub(super) async fn pass_socket(
+    guest: &AttachedGuest,
+    socket: UnixStream,
+) -> Result<String, HvError> {
     let socket = socket.into_std().map_err(io_error("pass on", MIGRATION_FD_NAME.as_ref()))?;
     guest.pass_fd(MIGRATION_FD_NAME, OwnedFd::from(socket)).await?;
     Ok(format!("fd:{MIGRATION_FD_NAME}"))

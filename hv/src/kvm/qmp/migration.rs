@@ -56,6 +56,8 @@ pub(crate) struct MigrateSetParameters {
     pub(crate) max_bandwidth: u64,
     /// In bytes per second. Pages that the guest waits for are sent regardless.
     pub(crate) max_postcopy_bandwidth: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) multifd_channels: Option<u8>,
 }
 
 #[derive(Serialize)]
@@ -76,6 +78,7 @@ pub(crate) enum Capability {
     AutoConverge,
     Events,
     LateBlockActivate,
+    Multifd,
     PauseBeforeSwitchover,
     PostcopyRam,
     ReturnPath,
@@ -91,6 +94,11 @@ pub(crate) struct MigrationInfo {
     /// For how many milliseconds the source of a completed migration has paused the guest.
     #[serde(default)]
     pub(crate) downtime: u64,
+    /// For how many milliseconds the guest would be paused if the migration ended now.
+    #[serde(default)]
+    pub(crate) expected_downtime: u64,
+    #[serde(default)]
+    pub(crate) cpu_throttle_percentage: u64,
     /// Present only on the source, once it has begun to send.
     #[serde(default)]
     pub(crate) ram: MigrationStats,
@@ -107,6 +115,15 @@ pub(crate) struct MigrationStats {
     pub(crate) total: u64,
     /// The number of passes over the memory.
     pub(crate) dirty_sync_count: u64,
+    /// Pages per second.
+    #[serde(default)]
+    pub(crate) dirty_pages_rate: u64,
+    /// In bytes.
+    #[serde(default)]
+    pub(crate) page_size: u64,
+    /// The rate of the transfer, in Mbit/s.
+    #[serde(default)]
+    pub(crate) mbps: f64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
