@@ -5,7 +5,7 @@
 
 use std::fs::File;
 
-use gantry_backup::{BaseBackup, DiskSource, FileRanges, Source};
+use gantry_backup::{BaseBackup, DiskChanges, DiskSource};
 use gantry_model::config::Volume;
 use gantry_model::config::backups::BackupId;
 use gantry_model::ids::DiskUuid;
@@ -48,11 +48,11 @@ async fn keep_only(
     Ok(existing.iter().any(|checkpoint| Some(checkpoint.as_str()) == kept))
 }
 
-/// A disk, with the checkpoint of its previous backup and its length in bytes at that time.
+/// A disk, with the checkpoint of its previous backup.
 pub(crate) struct CheckpointedDisk<'a> {
     uuid: DiskUuid,
     disk: &'a Volume,
-    since: Option<(String, u64)>,
+    since: Option<String>,
 }
 
 impl<'a> CheckpointedDisk<'a> {
@@ -65,9 +65,8 @@ impl<'a> CheckpointedDisk<'a> {
         disk: &'a Volume,
     ) -> Result<Self, Failure> {
         let storage = env.storage.get(disk.template())?;
-        let since =
-            base.incremental_base(uuid).map(|(id, bytes)| (checkpoint_name(new, id), bytes));
-        let kept = since.as_ref().map(|(checkpoint, _)| checkpoint.as_str());
+        let since = base.id().map(|id| checkpoint_name(new, id));
+        let kept = since.as_deref();
         let exists = keep_only(require_checkpoints(&*storage)?, disk, new, kept).await?;
         Ok(Self { uuid, disk, since: since.filter(|_| exists) })
     }
@@ -94,27 +93,24 @@ impl<'a> CheckpointedDisk<'a> {
         let checkpoint = checkpoint_name(new, new.id);
         let storage = env.storage.get(disk.template())?;
         let checkpoints = require_checkpoints(&*storage)?;
-        let mut file = if new.reads == BackupSource::Disks {
+        let file = if new.reads == BackupSource::Disks {
             open_disk_read_only(env, disk).await?
         } else {
             let device = checkpoints.open_checkpoint(disk, &checkpoint).await?;
             run_disk_io(env, move || File::open(device)).await?
         };
-        let length = file.length()?;
-        let Some((previous, _)) = since.filter(|(_, bytes)| *bytes == length) else {
-            return Ok(DiskSource { uuid, source: Box::new(file), is_incremental: false });
-        };
-        let (source, is_incremental): (Box<dyn Source>, _) =
+        let mut changes = None;
+        if let Some(previous) = since {
             match checkpoints.changed_ranges(disk, [&previous, &checkpoint]).await {
-                Ok(parts) => (Box::new(FileRanges(file, parts.into())), true),
+                Ok(ranges) => changes = Some(DiskChanges::new(uuid, ranges)),
                 Err(error) => {
                     let index = disk.index;
                     let reason = ErrorChain(&error);
                     warnings.push(format!("All of disk {index} is read: {reason}"));
-                    (Box::new(file), false)
                 }
-            };
-        Ok(DiskSource { uuid, source, is_incremental })
+            }
+        }
+        Ok(DiskSource { uuid, source: Box::new(file), changes })
     }
 }
 

@@ -154,7 +154,7 @@ mod tests {
             capture: CaptureMode::Stopped,
         };
         let source = Box::new(vec![1_u8; 4096]);
-        let disks = vec![DiskSource { uuid: disk, source, is_incremental: false }];
+        let disks = vec![DiskSource { uuid: disk, source, changes: None }];
         let mut create =
             CreateOperation::new(open(), base, metadata, Default::default(), disks).expect("begun");
         while matches!(create.step().expect("stored"), gantry_backup::Progress::Running(_)) {}

@@ -2,6 +2,7 @@
 //! actor, which keeps an unfinished task between calls.
 
 pub(crate) mod actor;
+pub(crate) mod changes;
 pub(crate) mod checkpoints;
 pub(crate) mod live_restore;
 pub(crate) mod sources;
@@ -195,6 +196,7 @@ async fn advance(
         let step_started_at = Instant::now();
         let (progress, mut work) = run_repository_io(env, move || Ok((work.step(), work))).await?;
         work.adapt_step_size(step_started_at.elapsed());
+        outcome.warnings.extend(work.take_warnings());
         *operation = Some(work);
         gantry_host::stall::report_progress();
         match progress? {

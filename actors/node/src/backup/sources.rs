@@ -5,10 +5,11 @@ use std::io::Read;
 
 use gantry_backup::{
     BackupMetadata, BackupOperation, BaseBackup, CreateOperation, DiskSource, FilePrefix,
-    NbdSource, OpenRepository, Source,
+    OpenRepository, Source,
 };
+use gantry_host::nbd::NbdClient;
 use gantry_hv::{
-    FleecingDisk, FleecingExports, FleecingRequest, Freeze, Hypervisor, QuiesceReason,
+    DirtyExport, FleecingDisk, FleecingExports, FleecingRequest, Freeze, Hypervisor, QuiesceReason,
 };
 use gantry_model::config::{CaptureMode, Volume};
 use gantry_model::errors::Fault;
@@ -16,6 +17,7 @@ use gantry_model::ids::ImageUuid;
 use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup};
 use gantry_wire::ErrorChain;
 
+use super::changes;
 use super::checkpoints::{self, CheckpointedDisk};
 use crate::backup;
 use crate::disk::attach::detach_all;
@@ -82,7 +84,7 @@ async fn open_fleecing_sources(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
     new: &NewBackup,
-    series: &str,
+
     base: &BaseBackup,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
     // An earlier attempt may have left the guest paused, and stale fleecing images.
@@ -90,8 +92,7 @@ async fn open_fleecing_sources(
     let mut fleeced = Vec::new();
     let mut firmware = Vec::new();
     let mut sources = Vec::new();
-    let full_source =
-        |uuid, source: Box<dyn Source>| DiskSource { uuid, source, is_incremental: false };
+    let full_source = |uuid, source: Box<dyn Source>| DiskSource { uuid, source, changes: None };
     for (uuid, disk) in &new.disks {
         if disk.firmware.is_some() {
             firmware.push((*uuid, open_disk_read_only(env, disk).await?));
@@ -100,8 +101,12 @@ async fn open_fleecing_sources(
             .map_err(to_failure)?
             .is_some()
         {
-            let since = base.incremental_base(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
-            fleeced.push(FleecingDisk { disk: *uuid, since });
+            let mark = new.write_marks.get(uuid).copied();
+            fleeced.push(FleecingDisk {
+                disk: *uuid,
+                mark,
+                file: changes::file_of(env, disk).await?,
+            });
         } else {
             // The disk was added without hotplug, so the guest does not use it.
             sources.push(full_source(*uuid, Box::new(open_disk_read_only(env, disk).await?)));
@@ -109,22 +114,29 @@ async fn open_fleecing_sources(
     }
     let files = scratch_files(env, new.instance.0);
     let scratch = files.path("scratch");
-    let mark = new.id.to_string();
+    let checkpoint = changes::checkpoint_request(new, base);
     run_disk_io(env, move || files.create("scratch")).await?;
-    let request = FleecingRequest { series, checkpoint: &mark, scratch: &scratch, disks: &fleeced };
+    let request = FleecingRequest { checkpoint: &checkpoint, scratch: &scratch, disks: &fleeced };
     let (ids, firmware): (Vec<_>, _) = firmware.into_iter().unzip();
     let (frozen, images, contents) = capture(env, hypervisor, new, &request, firmware).await?;
     sources.extend(
         ids.into_iter().zip(contents).map(|(id, content)| full_source(id, Box::new(content))),
     );
-    for (FleecingDisk { disk, .. }, bitmap) in fleeced.into_iter().zip(images.bitmaps) {
+    for (FleecingDisk { disk, .. }, dirty) in fleeced.into_iter().zip(images.changes) {
         let socket = images.socket.clone();
-        let is_incremental = bitmap.is_some();
-        let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
-        let source = Box::new(
-            run_disk_io(env, connect).await?.with_aligned_reads(images.read_boundary_bytes),
-        );
-        sources.push(DiskSource { uuid: disk, source, is_incremental });
+        let read_boundary = images.read_boundary_bytes;
+        let connect = move || {
+            let export = disk.to_string();
+            let mut changes = None;
+            if let Some(DirtyExport { earlier: mut all, bitmap }) = dirty {
+                all.blocks.add_bitmap(&socket, &export, &bitmap)?;
+                changes = Some(changes::to_disk_changes(&all));
+            }
+            let client =
+                NbdClient::connect(&socket, &export, None)?.with_aligned_reads(read_boundary);
+            Ok(DiskSource { uuid: disk, source: Box::new(client), changes })
+        };
+        sources.push(run_disk_io(env, connect).await?);
     }
     sources.sort_by_key(|source| new.disks.iter().position(|(uuid, _)| *uuid == source.uuid));
     Ok((frozen, sources))
@@ -183,7 +195,7 @@ async fn open_idle_source(
     }
     let length_max = if new.has_padding { disk.size.bytes() } else { u64::MAX };
     let source = Box::new(FilePrefix(open_disk_read_only(env, disk).await?, length_max));
-    Ok(DiskSource { uuid, source, is_incremental: false })
+    Ok(DiskSource { uuid, source, changes: None })
 }
 
 /// Starts a backup. Returns `None` if an earlier attempt has completed it.
@@ -214,10 +226,7 @@ pub(crate) async fn begin(
             BackupSource::Checkpoints(_) => {
                 open_checkpoint_sources(env, &*hypervisor, new, &base, warnings).await?
             }
-            _ => {
-                open_fleecing_sources(env, &*hypervisor, new, &repository.id().to_string(), &base)
-                    .await?
-            }
+            _ => open_fleecing_sources(env, &*hypervisor, new, &base).await?,
         };
         match frozen {
             Freeze::Frozen => capture = CaptureMode::Frozen,
@@ -228,9 +237,19 @@ pub(crate) async fn begin(
         }
     } else {
         for (uuid, disk) in &new.disks {
-            sources.push(open_idle_source(env, new, &base, *uuid, disk, warnings).await?);
+            let mut source = open_idle_source(env, new, &base, *uuid, disk, warnings).await?;
+            match changes::add_checkpoint(env, new, &base, disk).await {
+                Ok(recorded) => source.changes = source.changes.or(recorded),
+                Err(error) => warnings.push(format!(
+                    "The changed blocks of disk {} are not kept: {}",
+                    disk.index,
+                    ErrorChain(&*error)
+                )),
+            }
+            sources.push(source);
         }
     }
+    changes::remove_old_records(env).await;
     let metadata = BackupMetadata { uuid: new.instance, instance: new.name.clone(), id, capture };
     let description = new.description.clone();
     let create = move || CreateOperation::new(repository, base, metadata, description, sources);
