@@ -121,23 +121,29 @@ impl<'a> Reporter<'a> {
 
     /// Runs `work`, which writes a disk or a file from offset `start.done` with a
     /// [`BulkWriter`](gantry_host::BulkWriter), and reports how far it has got.
-    pub(crate) async fn track_writes<F: Future>(
+    pub(crate) async fn track_writes<F: Future>(self, start: Progress, work: F) -> F::Output {
+        stall::set_write_position(start.done);
+        self.track(start, stall::write_position, work).await
+    }
+
+    /// Runs `work`, and reports its `position`, which begins at `start.done`.
+    pub(crate) async fn track<F: Future>(
         mut self,
         mut start: Progress,
+        position: impl Fn() -> u64,
         work: F,
     ) -> F::Output {
         if start.done > 0 {
             self.next = LATER_CHUNK_REPORT_INTERVAL;
             self.interval_min = LATER_CHUNK_REPORT_INTERVAL;
         }
-        stall::set_write_position(start.done);
         let mut work = pin!(work);
         let mut previous = start.done;
         loop {
             if let Ok(result) = tokio::time::timeout(WRITE_POLL_INTERVAL, &mut work).await {
                 return result;
             }
-            let done = stall::write_position();
+            let done = position();
             if done < previous && matches!(start.activity, Activity::Copy { .. }) {
                 // A local copy ends with a second pass that reads the disk back.
                 start.activity = Activity::Compare;

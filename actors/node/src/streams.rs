@@ -2,13 +2,15 @@
 
 use std::sync::{Arc, Weak};
 
-use gantry_link::{BulkError, BulkOpen, BulkRefusal, BulkStream, Link, Peer};
+use gantry_link::{BulkError, BulkOpen, BulkRate, BulkRefusal, BulkRoute, BulkStream, Link, Peer};
+use gantry_model::config::BulkAddress;
 use gantry_model::ids::NodeUuid;
+use gantry_model::units::MiB;
 use gantry_runtime::{BulkKind, System};
 
 use crate::env::NodeEnv;
 
-/// Opens a stream to a node whose daemon listens at `address`, which is `host:port`.
+/// Opens a stream for a lot of data, which takes the secondary network if the address has one.
 ///
 /// # Errors
 /// The errors of opening a bulk stream. [`BulkError::Unreachable`] also covers a missing link and
@@ -16,8 +18,29 @@ use crate::env::NodeEnv;
 pub(crate) async fn connect<Kind: BulkKind>(
     link: Option<&Weak<dyn Link>>,
     node: NodeUuid,
+    address: &BulkAddress,
+    header: &Kind::Header,
+) -> Result<BulkStream, BulkError> {
+    let route = address.secondary_ip.map_or(BulkRoute::Tcp, BulkRoute::TcpAt);
+    open::<Kind>(link, node, &address.daemon, header, route).await
+}
+
+/// Like [`connect`], for a few bytes. They stay on QUIC, which saves a handshake and a thread.
+pub(crate) async fn connect_for_signals<Kind: BulkKind>(
+    link: Option<&Weak<dyn Link>>,
+    node: NodeUuid,
+    address: &BulkAddress,
+    header: &Kind::Header,
+) -> Result<BulkStream, BulkError> {
+    open::<Kind>(link, node, &address.daemon, header, BulkRoute::Quic).await
+}
+
+async fn open<Kind: BulkKind>(
+    link: Option<&Weak<dyn Link>>,
+    node: NodeUuid,
     address: &str,
     header: &Kind::Header,
+    route: BulkRoute,
 ) -> Result<BulkStream, BulkError> {
     let unreachable = |reason: String| BulkError::Unreachable { node: node.to_string(), reason };
     let link = link.and_then(Weak::upgrade);
@@ -27,7 +50,15 @@ pub(crate) async fn connect<Kind: BulkKind>(
     let addrs = resolved.map_err(|error| unreachable(format!("{address}: {error}")))?;
     link.add_peer(node.into(), addrs.collect());
     let header = gantry_wire::encode(header).map_err(|error| unreachable(error.to_string()))?;
-    link.open_bulk(node.into(), BulkOpen { kind: Kind::KIND.into(), header: header.into() }).await
+    link.open_bulk(node.into(), BulkOpen { route, ..BulkOpen::new(Kind::KIND, header) }).await
+}
+
+/// Limits the bulk data of this node to `per_second`; 0 removes the limit.
+pub(crate) fn limit_bandwidth(env: &NodeEnv, per_second: MiB) {
+    if let Some(link) = env.link.get().and_then(Weak::upgrade) {
+        // The link's lowest rate is below 1 MiB per second, so only 0 is refused.
+        link.set_bulk_rate(BulkRate::new(per_second.0.saturating_mul(1 << 20)).ok());
+    }
 }
 
 /// Accepts bulk streams of one kind. `check` decides whether the peer may open a stream, and

@@ -56,6 +56,7 @@ pub(super) async fn perform(
         Err(ended) => return ended,
     };
     env.crash_points.run_hook(CrashAt::AfterIntent, name).await;
+    crate::streams::limit_bandwidth(env, message.transfer_bandwidth);
     let result = match begin {
         Begin::Finished(result) => return CallEnd::Answer(into_answer(result)),
         Begin::New => {

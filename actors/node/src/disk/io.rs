@@ -42,7 +42,7 @@ pub(crate) fn is_interruption(error: &Failure) -> bool {
 
 /// How many bytes are collected for one call on the writing thread. Smaller batches cost more
 /// calls; larger ones stall the stream for longer.
-const BATCH_BYTES: usize = 1 << 20;
+pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 

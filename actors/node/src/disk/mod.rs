@@ -8,6 +8,7 @@ pub(crate) mod grow;
 pub(crate) mod io;
 pub(crate) mod links;
 pub(crate) mod mirror;
+mod stripes;
 pub(crate) mod transfer;
 pub(crate) mod units;
 

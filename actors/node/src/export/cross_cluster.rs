@@ -116,7 +116,7 @@ pub(crate) async fn connect(
     link.add_peer(node, tokio::net::lookup_host(address).await?.collect());
     let header =
         gantry_wire::encode(&CrossClusterRequest { secret: secret.to_owned(), file, compression })?;
-    let open = BulkOpen { kind: CrossClusterRequest::KIND.into(), header: header.into() };
+    let open = BulkOpen::new(CrossClusterRequest::KIND, header);
     let stream = link.open_bulk(node, open).await?;
     Ok((link, stream))
 }

@@ -118,13 +118,17 @@ pub(crate) async fn examine(
     let answers = tokio::join!(
         check_storage(env, check),
         find_missing_files(env, check),
-        neighbors.find_unreachable(env, check),
+        neighbors.probe(env, check),
         crate::network::firewall::find_problem(&host.network),
         crate::network::private::find_problems(&host.network, check)
     );
-    let (findings, missing_files, unreachable_neighbors, firewall_problem, network_problems) =
-        answers;
-    let mut findings = HealthReport { version, unreachable_neighbors, ..findings };
+    let (findings, missing_files, reachability, firewall_problem, network_problems) = answers;
+    let mut findings = HealthReport {
+        version,
+        unreachable_neighbors: reachability.unreachable,
+        bulk_fallbacks: reachability.fallbacks,
+        ..findings
+    };
     match missing_files {
         Ok(paths) => findings.missing_files = paths,
         Err(problem) => findings.problems.push(problem),

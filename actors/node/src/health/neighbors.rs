@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gantry_link::BulkError;
+use gantry_model::config::BulkAddress;
 use gantry_model::ids::NodeUuid;
 use gantry_model::verify::HealthCheck;
 use gantry_runtime::BulkKind;
@@ -35,34 +36,56 @@ pub(crate) struct Neighbors {
     unreachable: Mutex<Vec<NodeUuid>>,
 }
 
+/// What the neighbors of a node have answered.
+#[derive(Default)]
+pub(super) struct Reachability {
+    pub(super) unreachable: Vec<NodeUuid>,
+    /// Those whose bulk data takes another route than it should, each with the reason.
+    pub(super) fallbacks: Vec<(NodeUuid, String)>,
+}
+
+enum Answer {
+    None,
+    Reached { fallback_reason: Option<String> },
+}
+
 impl Neighbors {
-    pub(super) async fn find_unreachable(
-        &self,
-        env: &NodeEnv,
-        check: &HealthCheck,
-    ) -> Vec<NodeUuid> {
+    pub(super) async fn probe(&self, env: &NodeEnv, check: &HealthCheck) -> Reachability {
         let failed_before = self.unreachable.lock().clone();
-        let probe = async |(node, address): &(NodeUuid, String)| {
-            let is_reached = if failed_before.contains(node) {
-                can_connect(env, *node, address, RECHECK_TIMEOUT).await
-            } else {
-                can_connect(env, *node, address, CONNECT_TIMEOUT).await
-                    || can_connect(env, *node, address, CONNECT_TIMEOUT).await
-            };
-            (!is_reached).then_some(*node)
+        let probe = async |(node, address): &(NodeUuid, BulkAddress)| {
+            if failed_before.contains(node) {
+                return try_connect(env, *node, address, RECHECK_TIMEOUT).await;
+            }
+            match try_connect(env, *node, address, CONNECT_TIMEOUT).await {
+                Answer::None => try_connect(env, *node, address, CONNECT_TIMEOUT).await,
+                reached => reached,
+            }
         };
-        let results = futures_util::future::join_all(check.neighbors.iter().map(probe)).await;
-        let unreachable: Vec<NodeUuid> = results.into_iter().flatten().collect();
-        self.unreachable.lock().clone_from(&unreachable);
-        unreachable
+        let answers = futures_util::future::join_all(check.neighbors.iter().map(probe)).await;
+        let mut found = Reachability::default();
+        for ((node, _), answer) in check.neighbors.iter().zip(answers) {
+            match answer {
+                Answer::None => found.unreachable.push(*node),
+                Answer::Reached { fallback_reason } => {
+                    found.fallbacks.extend(fallback_reason.map(|reason| (*node, reason)));
+                }
+            }
+        }
+        self.unreachable.lock().clone_from(&found.unreachable);
+        found
     }
 }
 
-async fn can_connect(env: &NodeEnv, node: NodeUuid, address: &str, timeout: Duration) -> bool {
+async fn try_connect(
+    env: &NodeEnv,
+    node: NodeUuid,
+    address: &BulkAddress,
+    timeout: Duration,
+) -> Answer {
     let connecting = connect::<Probe>(env.link.get(), node, address, &());
     match tokio::time::timeout(timeout, connecting).await {
-        Ok(Err(error)) => !matches!(error, BulkError::Unreachable { .. }),
-        Ok(Ok(_)) => true,
-        Err(_) => false,
+        Err(_) | Ok(Err(BulkError::Unreachable { .. })) => Answer::None,
+        Ok(Err(_)) => Answer::Reached { fallback_reason: None },
+        Ok(Ok(stream)) => Answer::Reached { fallback_reason: stream.fallback_reason },
     }
 }

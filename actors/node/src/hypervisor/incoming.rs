@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gantry_hv::{Endpoint, Hypervisor};
-use gantry_link::Peer;
+use gantry_link::{BulkStream, Peer};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{HypervisorActors, HypervisorHandle, HypervisorView};
@@ -32,6 +33,32 @@ pub(crate) struct IncomingMigration {
     pub(crate) endpoint: Option<Endpoint>,
     /// Set if the guest's disks are copied too.
     pub(crate) disks: Option<IncomingDisks>,
+    pub(crate) streams: MemoryStreams,
+}
+
+impl IncomingMigration {
+    /// A migration without an endpoint and without disks.
+    pub(crate) fn new(epoch: RunEpoch, from: NodeUuid) -> Self {
+        Self { epoch, from, endpoint: None, disks: None, streams: MemoryStreams::expect(0) }
+    }
+}
+
+/// The streams of a guest's memory that have been opened so far, with the main one first.
+#[derive(Clone, Debug)]
+pub(crate) struct MemoryStreams(Arc<Mutex<Vec<Option<BulkStream>>>>);
+
+impl MemoryStreams {
+    /// Expects the main stream and this many others.
+    pub(crate) fn expect(n_channels: u8) -> Self {
+        Self(Arc::new(Mutex::new((0..=n_channels).map(|_| None).collect())))
+    }
+
+    /// Adds a stream, and returns all of them if it was the last one.
+    fn add(&self, index: u8, stream: BulkStream) -> Option<Vec<BulkStream>> {
+        let mut streams = self.0.lock();
+        *streams.get_mut(usize::from(index))? = Some(stream);
+        streams.iter().all(Option::is_some).then(|| streams.drain(..).flatten().collect())
+    }
 }
 
 /// The target disks of an incoming guest.
@@ -167,7 +194,7 @@ impl HypervisorHandle {
         guest: IncomingGuest,
         from: NodeUuid,
     ) -> Result<(), Fault> {
-        let migration = IncomingMigration { epoch: guest.epoch, from, endpoint: None, disks: None };
+        let migration = IncomingMigration::new(guest.epoch, from);
         self.ask(move |actor| {
             actor.view.send_modify(|view| view.switchovers.expect(guest.instance, migration));
         })
@@ -177,10 +204,22 @@ impl HypervisorHandle {
     /// Expects the remaining memory of a guest (post-copy). This does not wait for the actor,
     /// because the guest is paused, and the source node retries a stream that is refused.
     pub(crate) fn expect_pages(&self, instance: InstanceUuid, epoch: RunEpoch, from: NodeUuid) {
-        let migration = IncomingMigration { epoch, from, endpoint: None, disks: None };
+        let migration = IncomingMigration::new(epoch, from);
         self.tell(move |actor, _| {
             actor.view.send_modify(|view| view.incoming.expect(instance, migration));
         });
+    }
+
+    /// Adds a stream of a guest's memory. Returns all of them once they are complete.
+    pub(crate) fn collect_stream(
+        &self,
+        guest: IncomingGuest,
+        index: u8,
+        stream: BulkStream,
+    ) -> Option<Vec<BulkStream>> {
+        let view = self.view.borrow();
+        let migration = view.incoming.0.get(&guest.instance)?;
+        (migration.epoch == guest.epoch).then(|| migration.streams.add(index, stream))?
     }
 
     /// Claims the migration of a guest, and runs `receive` in the actor. If another stream has
@@ -231,7 +270,10 @@ mod tests {
         let mut migrations = IncomingMigrations::default();
         let guest = IncomingGuest { instance, epoch };
         migrations.check(&peer(from), &guest).expect_err("it is not awaited yet");
-        migrations.expect(instance, IncomingMigration { epoch, from, endpoint, disks: None });
+        migrations.expect(
+            instance,
+            IncomingMigration { endpoint, ..IncomingMigration::new(epoch, from) },
+        );
         migrations.check(&peer(from), &guest).expect("it is awaited");
         migrations.disks(&peer(from), &guest).expect_err("its disks are not");
         migrations.check(&peer(other), &guest).expect_err("from another node");

@@ -24,7 +24,7 @@ pub(crate) use self::guard::{ANSWER_TIMEOUT, GUEST_TIMEOUT};
 use self::guest_table::GuestTable;
 pub(crate) use self::handle::HypervisorHandle;
 use self::incoming::IncomingMigrations;
-pub(crate) use self::incoming::{IncomingDisks, IncomingGuest, IncomingMigration};
+pub(crate) use self::incoming::{IncomingDisks, IncomingGuest, IncomingMigration, MemoryStreams};
 use self::outgoing::OutgoingMigrations;
 pub(crate) use self::outgoing::{MigrationFuture, SendOutcome};
 use self::polls::GuestPolls;

@@ -19,15 +19,16 @@ use tracing::{Instrument as _, Span};
 
 use super::{HypervisorActor, HypervisorActors, HypervisorHandle};
 
-/// The future that sends a guest to its target node. Dropping it ends the migration.
-pub(crate) type MigrationFuture = BoxFuture<'static, Result<(), Fault>>;
+/// The future that sends a guest to its target node, and returns warnings. Dropping it ends the
+/// migration.
+pub(crate) type MigrationFuture = BoxFuture<'static, Result<Vec<String>, Fault>>;
 
 /// How far one call has brought a migration.
 #[derive(Debug)]
 pub(crate) enum SendOutcome {
     /// It is time to report the progress, or to switch to post-copy. The next call continues.
     Unfinished(Progress),
-    Ended(Result<(), Fault>),
+    Ended(Result<Vec<String>, Fault>),
     /// The migration was dropped, because the hypervisor or its actor has failed. As after a
     /// restart of the daemon, only the state of the guest shows how it has ended.
     Interrupted,

@@ -20,6 +20,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::ImagePaths;
 use gantry_host::fs::durable;
 use gantry_link::{BulkError, BulkStream};
+use gantry_model::config::BulkAddress;
 use gantry_model::config::Volume;
 use gantry_model::config::images::{ImageContent, ImageSource, strip_query};
 use gantry_model::errors::Fault;
@@ -291,7 +292,7 @@ async fn fetch(
     env: &NodeEnv,
     image: ImageUuid,
     content: &ImageContent,
-    from: &[(NodeUuid, String)],
+    from: &[(NodeUuid, BulkAddress)],
     instance: Option<InstanceUuid>,
 ) -> Result<CallOutcome, Failure> {
     let files = ImageFiles::new(&env.state_dir, image);
@@ -303,7 +304,7 @@ async fn fetch(
     {
         return Ok(CallOutcome::default());
     }
-    let fetch_from = async |node: NodeUuid, address: &str| {
+    let fetch_from = async |node: NodeUuid, address: &BulkAddress| {
         let mut stream = connect::<ImageCopy>(env.link.get(), node, address, &image).await?;
         let first = read_status(&mut stream).await??;
         let new_files = files.clone();
@@ -336,7 +337,7 @@ async fn fetch(
         if is_interruption(&error) && n_retries < FETCH_RETRIES_MAX {
             sources.push_back((node, address, n_retries + 1));
         } else {
-            warnings.push(format!("No image from {address}: {}", ErrorChain(&*error)));
+            warnings.push(format!("No image from {}: {}", address.daemon, ErrorChain(&*error)));
         }
     }
     if from.is_empty() {

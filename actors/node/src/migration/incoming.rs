@@ -1,7 +1,7 @@
-//! Receives the memory of an incoming guest through a bulk stream from its source node.
+//! Receives the memory of an incoming guest through bulk streams from its source node.
 //!
-//! The stream carries the source hypervisor's output to this node's hypervisor. Only the node that
-//! the master has named may open it, and only once. The hypervisor actor runs it. A restarted
+//! The streams carry the source hypervisor's output to this node's hypervisor. Only the node that
+//! the master has named may open them, and only once. The hypervisor actor runs them. A restarted
 //! daemon or actor expects no migrations, so the migration fails and the guest stays where it is.
 //! With post-copy the stream is bidirectional, and the source node may open further streams.
 //!
@@ -12,11 +12,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationChannel};
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
+use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationChannel, MigrationSockets};
 use gantry_link::{BulkError, BulkReader, BulkStream, BulkWriter};
 use gantry_runtime::BulkKind;
 use gantry_wire::{Access, ErrorChain};
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::SndBuf;
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -24,9 +28,14 @@ use super::replies::{PIECE_BYTES_MAX, encode_piece};
 use super::tunnel::{log_failure, require_post_copy, run_tunnel};
 use crate::hypervisor::{HypervisorHandle, IncomingGuest};
 
-/// How many chunks of a stream are passed to the hypervisor in one write. A chunk is often a single
-/// packet, so a lower value costs more system calls; a higher one holds more packets in memory.
+/// How many chunks of a stream are passed to the hypervisor in one write. A chunk of QUIC is a
+/// single packet, so a lower value costs more system calls; a higher one holds more packets in
+/// memory.
 const BATCH_CHUNKS_MAX: usize = 128;
+
+/// How much a socket to the hypervisor holds. With less, the two processes wake each other more
+/// often; more lengthens the pause of the guest.
+const SOCKET_BUFFER_BYTES: usize = 1 << 20;
 
 /// The interval at which a hypervisor that has closed its socket is asked whether the guest has
 /// exited. It also closes it after a success, and a lower value would then delay the resume.
@@ -39,13 +48,18 @@ const EXIT_POLLS_MAX: u32 = 30;
 /// How long a failed migration may take to send its reason, which covers all these polls.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The bulk stream for the memory of a migrating guest.
-pub(crate) struct GuestMemory;
+/// The header of a bulk stream for the memory of a migrating guest.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GuestMemory {
+    pub(crate) guest: IncomingGuest,
+    /// 0 for the main stream, which alone carries replies.
+    pub(crate) index: u8,
+}
 
 impl BulkKind for GuestMemory {
     const KIND: &'static str = "guest-memory";
     const ACCESS: Access = Access::Peer;
-    type Header = IncomingGuest;
+    type Header = Self;
 }
 
 /// The bulk stream for post-copy: memory in one direction, and page requests in the other.
@@ -79,10 +93,10 @@ enum ReceiveError {
 }
 
 /// Forwards a guest's memory to the hypervisor until the source node has sent everything.
-pub(crate) fn receive(handle: &HypervisorHandle, guest: IncomingGuest, stream: BulkStream) {
+pub(crate) fn receive(handle: &HypervisorHandle, guest: IncomingGuest, streams: Vec<BulkStream>) {
     handle.receive_guest(guest, move |hypervisor, migration| async move {
         if let Some(endpoint) = &migration.endpoint {
-            receive_memory(&*hypervisor, endpoint, guest, stream).await;
+            receive_memory(&*hypervisor, endpoint, guest, streams).await;
         }
     });
 }
@@ -91,10 +105,10 @@ async fn receive_memory(
     hypervisor: &dyn Hypervisor,
     endpoint: &Endpoint,
     guest: IncomingGuest,
-    stream: BulkStream,
+    streams: Vec<BulkStream>,
 ) {
     let instance = guest.instance;
-    match relay(hypervisor, endpoint, guest, stream).await {
+    match relay(hypervisor, endpoint, guest, streams).await {
         Ok(()) => tracing::info!(%instance, "the memory of a guest has arrived"),
         Err(error) => {
             tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
@@ -107,18 +121,25 @@ async fn relay(
     hypervisor: &dyn Hypervisor,
     endpoint: &Endpoint,
     guest: IncomingGuest,
-    stream: BulkStream,
+    streams: Vec<BulkStream>,
 ) -> Result<(), ReceiveError> {
-    let BulkStream { writer, reader } = stream;
-    let (output, input) = match endpoint.open().await {
-        Ok(socket) => socket.into_split(),
+    let mut streams = streams.into_iter();
+    let Some(BulkStream { writer, reader, .. }) = streams.next() else { return Ok(()) };
+    let MigrationSockets { main, channels } = match connect(endpoint, streams.len()).await {
+        Ok(sockets) => sockets,
         Err(error) => {
-            drop(reader);
+            drop((reader, streams));
             let _best_effort = end_replies(hypervisor, guest, writer).await;
             return Err(error.into());
         }
     };
-    let mut memory = pin!(forward_to_hypervisor(reader, input));
+    let (output, input) = main.into_split();
+    let inputs = channels.into_iter().map(|socket| socket.into_split().1);
+    let pairs =
+        [(reader, input)].into_iter().chain(streams.map(|stream| stream.reader).zip(inputs));
+    let forwarding = pairs.map(|(reader, input)| forward_to_hypervisor(reader, input));
+    // If one stream fails, all sockets close, so that the hypervisor waits for none of them.
+    let mut memory = pin!(async { try_join_all(forwarding).await.map(drop) });
     let mut replies = pin!(send_replies(hypervisor, guest, output, writer));
     tokio::select! {
         biased;
@@ -132,6 +153,21 @@ async fn relay(
         // If the stream has failed, the other direction reports it.
         _ = &mut replies => memory.await,
     }
+}
+
+/// Some hypervisors take the first connection for the main one, so they are made in order.
+async fn connect(endpoint: &Endpoint, n_channels: usize) -> Result<MigrationSockets, HvError> {
+    let open = async || {
+        let socket = endpoint.open().await?;
+        // The kernel may grant less, which only costs wake-ups.
+        let _granted = setsockopt(&socket, SndBuf, &SOCKET_BUFFER_BYTES);
+        Ok::<_, HvError>(socket)
+    };
+    let mut sockets = MigrationSockets { main: open().await?, channels: Vec::new() };
+    for _ in 0..n_channels {
+        sockets.channels.push(open().await?);
+    }
+    Ok(sockets)
 }
 
 async fn send_replies(
@@ -180,18 +216,22 @@ pub(crate) fn receive_pages(handle: &HypervisorHandle, guest: IncomingGuest, str
     });
 }
 
-/// Writes everything that has arrived at once, but never waits for more.
+/// Writes what has arrived at once, but never waits for more. A stream may be idle for long while
+/// the others carry the memory; the source node notices if all of them are.
 async fn forward_to_hypervisor(
-    reader: BulkReader,
+    mut reader: BulkReader,
     mut socket: OwnedWriteHalf,
 ) -> Result<(), ReceiveError> {
-    let chunks = futures_util::stream::try_unfold(reader, |mut reader| async move {
-        let chunk = reader.read().await?;
-        Ok::<_, BulkError>(chunk.map(|bytes| (bytes, reader)))
-    });
-    let mut batches = pin!(chunks.ready_chunks(BATCH_CHUNKS_MAX));
-    while let Some(batch) = batches.next().await {
-        let batch: Vec<Bytes> = batch.into_iter().collect::<Result<_, _>>()?;
+    while let Some(first) = reader.read_without_timeout().await? {
+        let mut n_bytes = first.len();
+        let mut batch = vec![first];
+        while n_bytes < SOCKET_BUFFER_BYTES / 2
+            && batch.len() < BATCH_CHUNKS_MAX
+            && let Some(next) = reader.read_without_timeout().now_or_never().transpose()?.flatten()
+        {
+            n_bytes += next.len();
+            batch.push(next);
+        }
         write_chunks(&mut socket, &batch).await?;
     }
     Ok(socket.shutdown().await?)

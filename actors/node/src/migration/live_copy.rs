@@ -194,7 +194,7 @@ mod tests {
         let links = ids.map(|id| network.start(id, Role::Node, BootId(id.0), Recorder::new()));
         links[0].add_peer(ids[1], vec![network.addr(ids[1])]);
         let _transfers = accept_transfers(&links[1], "disk", Access::Peer);
-        let open = BulkOpen { kind: "disk".into(), header: Vec::new().into() };
+        let open = BulkOpen::new("disk", Vec::new());
         let stream = links[0].open_bulk(ids[1], open).await.expect("the peer accepts the stream");
         let (ours, _hypervisor) = UnixStream::pair().expect("sockets");
         let an_hour = tokio::time::timeout(Duration::from_secs(3600), run_tunnel(ours, stream));

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::disk::io::{Canceled, Failure, run_disk_io};
 use crate::env::NodeEnv;
 use crate::hypervisor::IncomingGuest;
-use crate::streams::connect;
+use crate::streams::connect_for_signals;
 
 /// How many bytes are read at once. A lower value costs more round trips; a higher one costs more
 /// memory.
@@ -109,7 +109,8 @@ async fn fetch_checksums(
     let n_blocks = (request.bytes.end - request.bytes.start).div_ceil(CHECKSUM_BLOCK_BYTES);
     let expected = n_blocks as usize * size_of::<u32>();
     let mut stream =
-        connect::<ChecksumRequest>(env.link.get(), from.node, &from.address, &request).await?;
+        connect_for_signals::<ChecksumRequest>(env.link.get(), from.node, &from.address, &request)
+            .await?;
     let mut answer = Vec::new();
     while answer.len() <= expected
         && let Some(bytes) = stream.reader.read().await?

@@ -37,7 +37,7 @@ use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault, migration_unsupported};
 use crate::hypervisor::copies::as_progress;
 use crate::hypervisor::{
-    HypervisorHandle, IncomingDisks, IncomingGuest, IncomingMigration, SendOutcome,
+    HypervisorHandle, IncomingDisks, IncomingGuest, IncomingMigration, MemoryStreams, SendOutcome,
 };
 use crate::instance::{GuestHost, attach_all, refuse_second_guest};
 use crate::network::{firewall, metadata};
@@ -116,7 +116,16 @@ impl CallHandler for InstanceAccept {
                 .await
                 .map_err(|fault| fault.context(&*attempted))?;
             let disks = attach_all(host, spec).await.map_err(|fault| fault.context(&*attempted))?;
-            let accepted = migration.accept(spec, &disks).await;
+            let accepted = match (self.channels, migration.parallel()) {
+                (0, _) => migration.accept(spec, &disks).await,
+                (n_channels, Some(parallel)) => {
+                    parallel.accept_parallel(spec, &disks, n_channels).await
+                }
+                (_, None) => {
+                    let what = "migrate over several connections";
+                    Err(HvError::Unsupported { kind: hypervisor.kind(), what })
+                }
+            };
             // If this fails, the rollback removes the guest.
             let disks = if self.with_disks && accepted.is_ok() {
                 let exported = export(&*hypervisor, spec, disks).await;
@@ -127,9 +136,12 @@ impl CallHandler for InstanceAccept {
             env.resources_changed.notify_one();
             match accepted {
                 Ok(endpoint) => {
-                    let epoch = spec.epoch;
-                    let endpoint = Some(endpoint);
-                    let incoming = IncomingMigration { epoch, from: self.from, endpoint, disks };
+                    let incoming = IncomingMigration {
+                        endpoint: Some(endpoint),
+                        disks,
+                        streams: MemoryStreams::expect(self.channels),
+                        ..IncomingMigration::new(spec.epoch, self.from)
+                    };
                     let handle = env.hypervisor_handle(spec.hvparams.kind(), &attempted)?;
                     // If one of these fails, the rollback removes the guest.
                     if self.direct_switchover {
@@ -225,7 +237,9 @@ async fn send(
                 let progress = as_progress(Activity::Migration, sent);
                 return Ok(InstanceMigrate::outcome(answer).with_progress(progress));
             }
-            SendOutcome::Ended(result) => return result.map(|()| CallOutcome::default()),
+            SendOutcome::Ended(result) => {
+                return result.map(|warnings| CallOutcome { warnings, ..CallOutcome::default() });
+            }
             SendOutcome::Interrupted => {}
         }
         tracing::warn!(instance = %call.instance, "a migration was interrupted");

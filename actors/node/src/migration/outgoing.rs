@@ -10,30 +10,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use gantry_hv::{HvError, Hypervisor, MigrationChannel, OutgoingMigration};
-use gantry_link::{BulkError, BulkReader, BulkStream, BulkWriter};
+use futures_util::future::{BoxFuture, try_join, try_join_all};
+use gantry_hv::{HvError, Hypervisor, MigrationChannel, MigrationSockets, OutgoingMigration};
+use gantry_link::{BulkReader, BulkStream};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
 use gantry_wire::ErrorChain;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
-use tokio::net::unix::{ReadHalf, WriteHalf};
+use tokio::net::unix::WriteHalf;
 use tokio::sync::oneshot;
 
 use super::incoming::{GuestMemory, GuestPages};
 use super::replies::ReplyDecoder;
 use super::switchover::{open_signal_stream, send_signal};
-use super::tunnel::{Tunnels, require_post_copy};
+use super::tunnel::{CopyError, Tunnels, copy_to_stream, require_post_copy};
 use crate::env::NodeEnv;
 use crate::faults::{guest_fault, migration_unsupported};
 use crate::hypervisor::{HypervisorHandle, IncomingGuest, MigrationFuture, SendOutcome};
 use crate::streams::connect;
-
-/// How many bytes are read from a hypervisor at once. A lower value costs more system calls; a
-/// higher one costs more memory per migration.
-const CHUNK_BYTES: usize = 64 * 1024;
 
 /// How long the target node may take to report why it rejects a guest; its hypervisor has to exit
 /// first. A higher value delays the report of a failure when the node sends no reason.
@@ -65,36 +61,66 @@ pub(crate) async fn send(
 struct LinkChannel {
     tunnels: Tunnels,
     call: InstanceMigrate,
-    opened: Mutex<Option<oneshot::Sender<(UnixStream, BulkStream)>>>,
+    opened: Mutex<Option<oneshot::Sender<Connection>>>,
     /// The stream for the signal of a direct switchover, until that is sent.
     signal_stream: Mutex<Option<BulkStream>>,
+}
+
+/// The streams to the target node.
+struct Streams {
+    main: BulkStream,
+    channels: Vec<BulkStream>,
+}
+
+/// Open streams, which wait for the hypervisor's sockets.
+type Connection = (Streams, oneshot::Receiver<MigrationSockets>);
+
+impl LinkChannel {
+    fn guest(&self) -> IncomingGuest {
+        IncomingGuest { instance: self.call.instance, epoch: self.call.epoch }
+    }
+
+    fn not_sent(&self, error: &(dyn std::error::Error + 'static)) -> HvError {
+        HvError::NotSent { instance: self.call.instance, reason: ErrorChain(error).to_string() }
+    }
 }
 
 impl MigrationChannel for LinkChannel {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         async move {
-            let instance = self.call.instance;
-            let not_sent = |error: &(dyn std::error::Error + 'static)| HvError::NotSent {
-                instance,
-                reason: ErrorChain(error).to_string(),
-            };
-            let node = self.call.target;
-            let address = &*self.call.target_address;
-            let guest = IncomingGuest { instance, epoch: self.call.epoch };
-            if self.call.limits.post_copy {
-                let opened = self.tunnels.open::<GuestPages>(node, address, guest).await;
-                return opened.map_err(|error| not_sent(&*error));
+            let InstanceMigrate { target, target_address, limits, .. } = &self.call;
+            if limits.post_copy {
+                let opened = self.tunnels.open::<GuestPages>(*target, target_address, self.guest());
+                return opened.await.map_err(|error| self.not_sent(&*error));
             }
-            let link = self.tunnels.link.as_ref();
-            let stream = connect::<GuestMemory>(link, node, address, &guest).await;
-            let stream = stream.map_err(|error| not_sent(&error))?;
-            let (ours, theirs) = UnixStream::pair().map_err(|error| not_sent(&error))?;
+            let sockets = self.open_parallel(0).await?;
+            let (main, theirs) = UnixStream::pair().map_err(|error| self.not_sent(&error))?;
+            let _sent = sockets.send(MigrationSockets { main, channels: Vec::new() });
+            Ok(theirs)
+        }
+        .boxed()
+    }
+
+    fn open_parallel(
+        &self,
+        n_channels: u8,
+    ) -> BoxFuture<'_, Result<oneshot::Sender<MigrationSockets>, HvError>> {
+        async move {
+            let InstanceMigrate { target, target_address, .. } = &self.call;
+            let open = async |index| {
+                let header = GuestMemory { guest: self.guest(), index };
+                connect::<GuestMemory>(self.tunnels.link.as_ref(), *target, target_address, &header)
+                    .await
+            };
+            let opened = try_join(open(0), try_join_all((1..=n_channels).map(open))).await;
+            let (main, channels) = opened.map_err(|error| self.not_sent(&error))?;
+            let (sender, sockets) = oneshot::channel();
             let opened = self.opened.lock().take();
             if let Some(opened) = opened {
                 // The receiver lives as long as this channel, so sending cannot fail.
-                let _sent = opened.send((ours, stream));
+                let _sent = opened.send((Streams { main, channels }, sockets));
             }
-            Ok(theirs)
+            Ok(sender)
         }
         .boxed()
     }
@@ -115,19 +141,20 @@ async fn finish_post_copy(
     hypervisor: Arc<dyn Hypervisor>,
     request: OutgoingMigration,
     channel: LinkChannel,
-) -> Result<(), Fault> {
+) -> Result<Vec<String>, Fault> {
     let attempted = format!("move instance {} to another node", request.instance);
     let sent = async { require_post_copy(&*hypervisor)?.send_rest(request, &channel).await };
-    sent.await.map_err(|error| guest_fault(&error, &attempted))
+    sent.await.map(|()| Vec::new()).map_err(|error| guest_fault(&error, &attempted))
 }
 
-/// Sends a guest. The stream is finished cleanly only if the hypervisor reports success.
+/// Sends a guest, and returns warnings. The streams are finished cleanly only if the hypervisor
+/// reports success.
 async fn send_guest(
     hypervisor: Arc<dyn Hypervisor>,
     request: OutgoingMigration,
     channel: LinkChannel,
-    connection: oneshot::Receiver<(UnixStream, BulkStream)>,
-) -> Result<(), Fault> {
+    connection: oneshot::Receiver<Connection>,
+) -> Result<Vec<String>, Fault> {
     let instance = request.instance;
     let attempted = format!("move instance {instance} to another node");
     let Some(migration) = hypervisor.capabilities().live_migration else {
@@ -168,15 +195,18 @@ async fn send_guest(
         (Ok(()), Ok(forwarded)) => {
             // Finish in the background: the guest is paused, and the acknowledgement may be
             // delayed. The target node waits for the data anyway.
-            if let Some(Forwarded { mut stream, .. }) = forwarded {
+            let Some(Forwarded { streams, .. }) = forwarded else { return Ok(Vec::new()) };
+            let Streams { mut main, channels } = streams;
+            let warnings = Vec::from_iter(main.fallback_reason.take());
+            for mut stream in channels.into_iter().chain([main]) {
                 tunnels.keep_open(async move { Ok(stream.writer.finish().await?) });
             }
-            Ok(())
+            Ok(warnings)
         }
         (Ok(()), Err(error)) => {
             // The master asks the target node, which will report that the guest has not arrived.
             tracing::warn!(%instance, %error, "not all of a guest's memory was sent");
-            Ok(())
+            Ok(Vec::new())
         }
         (Err(error), _) if error.code() == FaultCode::Canceled => {
             Err(Fault::new(error.code(), error.to_string()))
@@ -185,8 +215,8 @@ async fn send_guest(
             let mut fault = guest_fault(&error, &attempted);
             let reason = match forwarded {
                 // With a return path, the hypervisor notices a rejection before the stream fails.
-                Ok(Some(Forwarded { mut stream, replies })) => {
-                    read_reason(&mut stream.reader, replies).await
+                Ok(Some(Forwarded { mut streams, replies })) => {
+                    read_reason(&mut streams.main.reader, replies).await
                 }
                 Ok(None) => None,
                 Err(error) => Some(error.to_string()),
@@ -200,64 +230,51 @@ async fn send_guest(
 /// Why the memory of a guest did not reach the other node.
 #[derive(Debug, thiserror::Error)]
 enum ForwardError {
-    /// Reading from the hypervisor failed.
     #[error(transparent)]
-    Read(std::io::Error),
-    /// The stream was closed, and the other node gave no reason.
-    #[error(transparent)]
-    Write(BulkError),
+    Copy(CopyError),
     /// The other node closed the stream with this reason.
     #[error("{reason}")]
     RefusedByPeer { reason: String },
 }
 
-/// A stream on which all output of the hypervisor has been sent.
+/// The streams on which all output of the hypervisor has been sent.
 struct Forwarded {
-    stream: BulkStream,
+    streams: Streams,
     replies: ReplyDecoder,
 }
 
 /// Forwards the hypervisor's output to the other node, and the replies to the hypervisor, until the
 /// hypervisor closes its socket.
 async fn forward(
-    connection: oneshot::Receiver<(UnixStream, BulkStream)>,
+    connection: oneshot::Receiver<Connection>,
 ) -> Result<Option<Forwarded>, ForwardError> {
-    let Ok((mut socket, mut stream)) = connection.await else { return Ok(None) };
+    let Ok((mut streams, sockets)) = connection.await else { return Ok(None) };
+    let Ok(mut sockets) = sockets.await else { return Ok(None) };
     let mut replies = ReplyDecoder::default();
     let sent = {
-        let (output, input) = socket.split();
-        let mut memory = std::pin::pin!(send_memory(output, &mut stream.writer));
+        let (output, input) = sockets.main.split();
+        let channels = sockets.channels.iter_mut().zip(&mut streams.channels);
+        let channels = channels.map(|(socket, stream)| copy_to_stream(socket, &mut stream.writer));
+        let main = copy_to_stream(output, &mut streams.main.writer);
+        let mut memory = std::pin::pin!(try_join(main, try_join_all(channels)));
         tokio::select! {
             biased;
             // The replies come first, because the guest is paused until the last one arrives.
-            () = pass_replies(&mut stream.reader, &mut replies, input) => memory.await,
+            () = pass_replies(&mut streams.main.reader, &mut replies, input) => memory.await,
             sent = &mut memory => sent,
         }
     };
-    // Close the socket first, so that the hypervisor notices a failure at once.
-    drop(socket);
+    // Close all sockets first, so that the hypervisor notices a failure of any stream at once.
+    drop(sockets);
     match sent {
-        Ok(()) => Ok(Some(Forwarded { stream, replies })),
-        Err(ForwardError::Write(error)) => {
-            Err(match read_reason(&mut stream.reader, replies).await {
+        Ok(_) => Ok(Some(Forwarded { streams, replies })),
+        Err(error @ CopyError::Write(_)) => {
+            Err(match read_reason(&mut streams.main.reader, replies).await {
                 Some(reason) => ForwardError::RefusedByPeer { reason },
-                None => ForwardError::Write(error),
+                None => ForwardError::Copy(error),
             })
         }
-        Err(error) => Err(error),
-    }
-}
-
-async fn send_memory(
-    mut output: ReadHalf<'_>,
-    writer: &mut BulkWriter,
-) -> Result<(), ForwardError> {
-    loop {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        if output.read_buf(&mut chunk).await.map_err(ForwardError::Read)? == 0 {
-            return Ok(());
-        }
-        writer.write(chunk.into()).await.map_err(ForwardError::Write)?;
+        Err(error) => Err(ForwardError::Copy(error)),
     }
 }
 

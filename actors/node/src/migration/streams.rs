@@ -17,10 +17,12 @@ pub(crate) fn accept_streams(system: &System, env: &Arc<NodeEnv>) -> Result<(), 
     accept::<GuestMemory, _, _>(
         system,
         env,
-        |env, peer, guest| env.hypervisor_actors.expecting(peer, guest).map(drop),
-        |env, peer, guest, stream| {
-            if let Ok(handle) = env.hypervisor_actors.expecting(peer, &guest) {
-                receive(handle, guest, stream);
+        |env, peer, header| env.hypervisor_actors.expecting(peer, &header.guest).map(drop),
+        |env, peer, GuestMemory { guest, index }, stream| {
+            if let Ok(handle) = env.hypervisor_actors.expecting(peer, &guest)
+                && let Some(streams) = handle.collect_stream(guest, index, stream)
+            {
+                receive(handle, guest, streams);
             }
         },
     )?;

@@ -14,7 +14,7 @@ use gantry_wire::{Access, ErrorChain};
 
 use super::tunnel::Tunnels;
 use crate::hypervisor::{HypervisorHandle, IncomingGuest};
-use crate::streams::connect;
+use crate::streams::connect_for_signals;
 
 /// Says that the source's guest is stopped, and that only the master can resume it.
 const SIGNAL: &[u8] = &[1];
@@ -41,7 +41,9 @@ pub(crate) async fn open_signal_stream(
     let instance = call.instance;
     let guest = IncomingGuest { instance, epoch: call.epoch };
     let link = tunnels.link.as_ref();
-    match connect::<GuestSwitchover>(link, call.target, &call.target_address, &guest).await {
+    match connect_for_signals::<GuestSwitchover>(link, call.target, &call.target_address, &guest)
+        .await
+    {
         Ok(stream) => Some(stream),
         Err(error) => {
             let error = ErrorChain(&error);

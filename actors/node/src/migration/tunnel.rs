@@ -5,35 +5,52 @@ use std::error::Error;
 use std::sync::Weak;
 
 use gantry_hv::{HvError, Hypervisor, PostCopy};
-use gantry_link::{BulkStream, Link};
+use gantry_link::{BulkError, BulkStream, BulkWriter, Link, ReadBuffers};
+use gantry_model::config::BulkAddress;
 use gantry_model::ids::NodeUuid;
 use gantry_runtime::BulkKind;
 use gantry_wire::ErrorChain;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use crate::env::NodeEnv;
 use crate::hypervisor::{HypervisorHandle, IncomingGuest};
 use crate::streams::connect;
 
-/// How many bytes are read from a hypervisor at once. A lower value costs more system calls.
-const CHUNK_BYTES: usize = 128 * 1024;
-
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
+
+/// Why the output of a hypervisor did not reach the other node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error(transparent)]
+    Write(#[from] BulkError),
+}
+
+/// Sends the output of a hypervisor until it closes its socket. The stream is not finished.
+pub(crate) async fn copy_to_stream(
+    mut output: impl AsyncRead + Unpin,
+    writer: &mut BulkWriter,
+) -> Result<(), CopyError> {
+    let mut buffers = ReadBuffers::default();
+    loop {
+        let chunk = buffers.read(&mut output).await?;
+        if chunk.is_empty() {
+            return Ok(());
+        }
+        writer.write(chunk).await?;
+    }
+}
 
 /// Forwards bytes in both directions until one side closes. Both hypervisors then see their sockets
 /// close.
 pub(crate) async fn run_tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
-    let BulkStream { mut writer, mut reader } = stream;
+    let BulkStream { mut writer, mut reader, .. } = stream;
     let (mut socket_reader, mut socket_writer) = socket.split();
     let outward = async {
-        loop {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            if socket_reader.read_buf(&mut chunk).await? == 0 {
-                return Ok(writer.finish().await?);
-            }
-            writer.write(chunk.into()).await?;
-        }
+        copy_to_stream(&mut socket_reader, &mut writer).await?;
+        Ok(writer.finish().await?)
     };
     let inward = async {
         // Either direction may be idle indefinitely.
@@ -77,7 +94,7 @@ impl Tunnels {
     pub(crate) async fn open<Kind: BulkKind<Header = IncomingGuest>>(
         &self,
         node: NodeUuid,
-        address: &str,
+        address: &BulkAddress,
         guest: IncomingGuest,
     ) -> Result<UnixStream, Failure> {
         let stream = connect::<Kind>(self.link.as_ref(), node, address, &guest).await?;

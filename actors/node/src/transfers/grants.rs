@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use gantry_link::identity::{Fingerprint, JoinToken};
 use gantry_model::config::Volume;
 use gantry_model::config::exports::{ExportConfig, HANDSHAKE_SECRET_KEY};
@@ -37,6 +38,8 @@ pub(crate) enum Subject {
     Dumps(InstanceUuid),
     /// An instance that moves to another cluster.
     CrossCluster(InstanceUuid),
+    /// The changed blocks of an instance that has left this node.
+    Changes(InstanceUuid),
     /// Every node may read an image, so it needs no grant.
     Image(ImageUuid),
 }
@@ -48,6 +51,7 @@ impl Subject {
             Self::Disk(disk) => format!("disk-{disk}"),
             Self::Dumps(instance) => format!("dump-{instance}"),
             Self::CrossCluster(instance) => format!("move-{instance}"),
+            Self::Changes(instance) => format!("changes-{instance}"),
             Self::Image(image) => format!("image-{image}"),
         }
     }
@@ -59,6 +63,8 @@ pub(crate) enum Grant {
     Disk { disk: DiskUuid, to: NodeUuid, device: PathBuf },
     /// The node `to` may read or write the dumps of an export.
     Dumps { instance: InstanceUuid, to: NodeUuid, access: DumpAccess },
+    /// The node `to` may read these encoded change records, one for each disk.
+    Changes { instance: InstanceUuid, to: NodeUuid, records: Vec<Bytes> },
     /// Anyone who knows the secret may read an instance.
     CrossCluster(Arc<CrossClusterOffer>),
 }
@@ -68,6 +74,7 @@ impl Grant {
         match self {
             Self::Disk { disk, .. } => Subject::Disk(*disk),
             Self::Dumps { instance, .. } => Subject::Dumps(*instance),
+            Self::Changes { instance, .. } => Subject::Changes(*instance),
             Self::CrossCluster(offer) => Subject::CrossCluster(offer.instance),
         }
     }
@@ -111,6 +118,8 @@ pub(crate) enum NotGranted {
     Dump,
     #[error("no instance is offered with this secret; its daemon may have restarted")]
     Secret,
+    #[error("no changed blocks are offered to that node; the daemon may have restarted")]
+    Changes,
 }
 
 /// The grants that are in effect.
@@ -139,6 +148,18 @@ impl Grants {
                 Ok(access.clone())
             }
             _ => Err(NotGranted::Dump),
+        }
+    }
+
+    /// The change records that `peer` may read.
+    pub(crate) fn changes(
+        &self,
+        peer: NodeUuid,
+        instance: InstanceUuid,
+    ) -> Result<&[Bytes], NotGranted> {
+        match self.0.get(&Subject::Changes(instance)) {
+            Some(Grant::Changes { to, records, .. }) if *to == peer => Ok(records),
+            _ => Err(NotGranted::Changes),
         }
     }
 

@@ -41,6 +41,7 @@ fn create(fixture: &Fixture, id: u64) -> BackupAction {
         disks: vec![(disk.uuid, disk)],
         reads: BackupSource::Disks,
         has_padding: false,
+        write_marks: Default::default(),
         full: false,
         series: 1,
         other_series: Vec::new(),

@@ -35,6 +35,7 @@ fn a_restore_does_not_resume_a_lost_jobs_restore() {
             disks: vec![(disk.uuid, disk.clone())],
             reads: BackupSource::Disks,
             has_padding: false,
+            write_marks: Default::default(),
             full: false,
             series: 1,
             other_series: Vec::new(),

@@ -111,6 +111,7 @@ async fn prepare(fixture: &Fixture, call: &NodeCall) {
                 from: NODE,
                 with_disks: false,
                 direct_switchover: true,
+                channels: 0,
             };
             node.call_ok(&message(0, accept)).await;
         }
@@ -129,6 +130,7 @@ async fn prepare(fixture: &Fixture, call: &NodeCall) {
             }
         }
         NodeCall::DiskCreate(_)
+        | NodeCall::InstanceMoveChanges(_)
         | NodeCall::InstanceCopyDisks(_)
         | NodeCall::InstanceAccept(_)
         | NodeCall::InstanceStart(_)
@@ -219,7 +221,9 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
             assert!(base.join(format!("{}/{}", call.disks[0].uuid, call.snapshot)).is_file());
         }
         // The fake hypervisor copies nothing. The process tests cover this with real daemons.
-        NodeCall::NodeDelay(_) | NodeCall::InstanceCopyDisks(_) => {}
+        NodeCall::NodeDelay(_)
+        | NodeCall::InstanceCopyDisks(_)
+        | NodeCall::InstanceMoveChanges(_) => {}
         // Fake guests have no packets. The lab scenario `firewall` covers the effect.
         NodeCall::NodeFirewall(_) => {}
         NodeCall::NodeLeave(_) => assert_eq!(fixture.membership.times_forgotten(), 1),
@@ -414,6 +418,7 @@ crash_tests! {
     instance_run_os_script = "instance.run-os-script";
     instance_run_helper = "instance.run-helper";
     instance_await_boot = "instance.await-boot";
+    instance_move_changes = "instance.move-changes";
     instance_capture = "instance.capture";
     instance_dump = "instance.dump";
     node_export = "node.export";

@@ -2,12 +2,14 @@
 
 use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::drills::BootSign;
+use gantry_model::config::{BulkAddress, StreamCount};
 use gantry_model::config::{MirrorRole, Volume};
 use gantry_model::hooks::HookPhase;
 use gantry_model::ids::RunEpoch;
 use gantry_model::oob::OobAction;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::*;
+use gantry_model::rpc::calls::{InstanceMoveChanges, MoveChangesStage};
 use gantry_model::units::{MiB, Millis, Timestamp};
 use gantry_storage::conformance::new_disk;
 use uuid::Uuid;
@@ -32,7 +34,7 @@ fn clone_disk(fixture: &Fixture) -> DiskClone {
 fn fetch(fixture: &Fixture) -> DiskFetch {
     let disk = disk(fixture);
     let from = source_disk(fixture).uuid;
-    let source_address = "127.0.0.1:1".into();
+    let source_address = BulkAddress { daemon: "127.0.0.1:1".into(), secondary_ip: None };
     let offset = MiB(0);
     let size = MiB(1);
     DiskFetch {
@@ -44,6 +46,7 @@ fn fetch(fixture: &Fixture) -> DiskFetch {
         version: DiskVersion::Current,
         source: NODE,
         source_address,
+        streams: StreamCount::DEFAULT,
         compression: 0,
     }
 }
@@ -77,8 +80,14 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
         start(1).into(),
         stop(1_000).into(),
         reboot().into(),
-        InstanceAccept { spec: spec(2), from: NODE, with_disks: false, direct_switchover: true }
-            .into(),
+        InstanceAccept {
+            spec: spec(2),
+            from: NODE,
+            with_disks: false,
+            direct_switchover: true,
+            channels: 0,
+        }
+        .into(),
         InstanceChangeOwner { spec: spec(1), owner: Some(GuestOwner::Gantry) }.into(),
         InstanceDiscard { instance: WEB1, hypervisor, epoch: RunEpoch(2), disks: Vec::new() }
             .into(),
@@ -121,6 +130,13 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
             timeout: Millis(1_000),
         }
         .into(),
+        InstanceMoveChanges {
+            instance: WEB1,
+            disks: Vec::new(),
+            migrated: None,
+            stage: MoveChangesStage::Offer { to: NODE },
+        }
+        .into(),
         capture().into(),
         dump(fixture).into(),
         begin_export().into(),
@@ -157,7 +173,7 @@ fn dump(fixture: &Fixture) -> gantry_model::rpc::calls::InstanceDump {
         direction: gantry_model::rpc::calls::DumpDirection::Export,
         script: None,
         export_node: NODE,
-        export_node_address: String::new(),
+        export_node_address: BulkAddress::default(),
         foreign: None,
         file: "dump".into(),
         compression: 0,

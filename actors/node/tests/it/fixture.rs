@@ -18,6 +18,7 @@ use gantry_model::ids::{
     DiskUuid, InstanceUuid, JobAttempt, JobId, MasterTerm, NodeUuid, Revision, RunEpoch,
 };
 use gantry_model::jobs::steps::{Direction, StepId};
+use gantry_model::messages::ReportAnswer;
 use gantry_model::messages::{
     CallNode, ConfirmMaster, FollowMaster, LocalAction, LocalReportAck, MembershipStatus,
     ReplicaReportAck, ReplicaVerdict, Report, ReportAck, ReportLocal, ReportReplicas, cluster_path,
@@ -374,12 +375,13 @@ impl Handler<Report> for Leader {
     fn handle(
         &mut self,
         report: Report,
-        reply: Reply<Result<ReportAck, Fault>>,
+        reply: Reply<Result<ReportAnswer, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         assert_eq!(report.node, NODE);
         let apply = move |leader: &mut Self, _: &mut Context<Self>| {
-            reply.send(Ok(leader.with_state(|state| state.apply(report))));
+            let ack = leader.with_state(|state| state.apply(report));
+            reply.send(Ok(ReportAnswer { ack, transfer_bandwidth: MiB(0) }));
         };
         match self.with_state(|state| state.report_delay) {
             Some(delay) => ctx.after(delay, apply).detach(),
@@ -478,6 +480,7 @@ pub(crate) fn message(seq: u32, call: impl Into<NodeCall>) -> CallNode {
         attempt: JobAttempt(1),
         oldest_unfinished_job: JobId(0),
         revision: Revision(0),
+        transfer_bandwidth: MiB(0),
         call: call.into(),
     }
 }
@@ -579,7 +582,7 @@ pub(crate) fn migrate() -> InstanceMigrate {
         live: true,
         with_disks: false,
         target: NODE,
-        target_address: String::new(),
+        target_address: Default::default(),
         limits: MigrationLimits::from_hvparams(&spec(1).hvparams),
         report_after: Millis(10_000),
         stage: gantry_model::rpc::calls::MigrationStage::Send,

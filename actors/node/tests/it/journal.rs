@@ -28,6 +28,7 @@ fn delay(step: StepId, ms: u64) -> CallNode {
         attempt: JobAttempt(1),
         oldest_unfinished_job: JobId(0),
         revision: Revision(0),
+        transfer_bandwidth: MiB(0),
         call: NodeCall::NodeDelay(NodeDelay::new(Millis(ms))),
     }
 }

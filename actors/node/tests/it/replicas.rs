@@ -53,6 +53,7 @@ fn an_incoming_migration_requires_shared_disks() {
             from: NODE,
             with_disks: false,
             direct_switchover: false,
+            channels: 0,
         };
         // The local replica is not shared, as after a reboot of this node.
         let fault = node.call_err(&message(2, accept.clone())).await;

@@ -26,8 +26,14 @@ const DISK_BYTES: usize = 1 << 20;
 #[derive(Serialize, Deserialize)]
 struct DiskPart {
     disk: DiskUuid,
-    bytes: Range<u64>,
+    stripe: Stripe,
     compression: u8,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stripe {
+    bytes: Range<u64>,
+    n_stripes: u8,
 }
 
 impl BulkKind for DiskPart {
@@ -103,7 +109,8 @@ impl Pair {
 
     async fn open_disk(&self) -> Result<BulkStream, BulkError> {
         let disk = disk(&self.fixture).uuid;
-        let part = DiskPart { disk, bytes: 0..DISK_BYTES as u64, compression: 0 };
+        let stripe = Stripe { bytes: 0..DISK_BYTES as u64, n_stripes: 1 };
+        let part = DiskPart { disk, stripe, compression: 0 };
         self.peer.bulk().open::<DiskPart>(NODE.into(), &part).await
     }
 

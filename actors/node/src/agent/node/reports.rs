@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use gantry_link::PeerEvent;
 use gantry_model::errors::Fault;
-use gantry_model::messages::{LocalReportAck, Report, ReportAck, ReportLocal, cluster_path};
+use gantry_model::messages::{
+    LocalReportAck, Report, ReportAck, ReportAnswer, ReportLocal, cluster_path,
+};
 use gantry_model::rpc::report::{GuestReport, ReportEvent};
 use gantry_runtime::Context;
 use gantry_wire::Role;
@@ -90,7 +92,8 @@ impl NodeActor {
         let request = cluster.ask(report, REPORT_TIMEOUT);
         ctx.spawn_then(request, move |actor, answer, ctx| {
             let event = match answer {
-                Ok(Ok(ack)) => {
+                Ok(Ok(ReportAnswer { ack, transfer_bandwidth })) => {
+                    crate::streams::limit_bandwidth(&actor.env, transfer_bandwidth);
                     match ack {
                         ReportAck::NotAMember => {
                             tracing::warn!("the leader says that this node is not in the cluster");
