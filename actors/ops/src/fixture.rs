@@ -87,6 +87,7 @@ fn debian() -> OsDefinition {
 fn movable_guest(report: GuestReport, spec: GuestSpec) -> Box<MovableGuest> {
     Box::new(MovableGuest {
         non_live_reason: None,
+        supports_channels: false,
         report,
         machine: None,
         version: "1.0".to_owned(),

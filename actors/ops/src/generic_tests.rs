@@ -326,6 +326,7 @@ fn every_call_that_creates_something_has_an_undo() {
                 | NodeCall::DiskWipe(_)
                 | NodeCall::DiskGrow(_)
                 | NodeCall::DiskAwaitSync(_)
+                | NodeCall::InstanceMoveChanges(_)
                 | NodeCall::InstanceStop(_)
                 | NodeCall::InstanceReboot(_)
                 | NodeCall::InstanceChangeOwner(_)

@@ -120,6 +120,11 @@ impl LogicalUnit for BackupCreate {
             other_series: (state.repositories.keys().map(series_id))
                 .filter(|other| *other != series_id(&repository.name))
                 .collect(),
+            write_marks: match source {
+                BackupSource::Disks => state.write_marks(instance, id, false),
+                BackupSource::Guest(_) => state.write_marks(instance, id, true),
+                BackupSource::Snapshots | BackupSource::Checkpoints(_) => Default::default(),
+            },
         };
         let message = format!("Backing up instance {} to repository {}", new.name, repository.name);
         let action = BackupAction::Create(Box::new(new));

@@ -493,7 +493,7 @@ fn dump_steps(
             size: *size,
             script: script.and_then(|scripts| scripts.dump_call(OsScript::Export, source, sources)),
             export_node: plan.target.uuid,
-            export_node_address: plan.target.address.clone(),
+            export_node_address: target.bulk_address_for(node),
             foreign: None,
             file: disk.uuid.to_string(),
             compression: plan.compression,

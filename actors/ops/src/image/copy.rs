@@ -4,12 +4,12 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
 use gantry_model::config::images::{ImageChange, ImageContent};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, NodeUuid};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::names::NodeName;
 use gantry_model::opcodes::ImageCopy;
 use gantry_model::rpc::calls::{ImageAction, NodeImage};
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
@@ -23,9 +23,9 @@ use crate::{LogicalUnit, format_names, one_stage, wrong_state};
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Distribution {
-    /// Nodes that have the image, with their addresses.
-    from: Vec<(NodeUuid, String)>,
-    to: Vec<(NodeUuid, NodeName)>,
+    /// Nodes that have the image.
+    from: Vec<Node>,
+    to: Vec<Node>,
     /// Names the nodes that cannot get a copy now.
     warning: Option<String>,
 }
@@ -41,12 +41,12 @@ impl Distribution {
     pub(super) fn new(state: &ClusterState, facts: &Facts, sources: &[NodeUuid]) -> Self {
         let online = sources.iter().filter_map(|node| state.nodes.get(node));
         let online = online.filter(|node| !node.offline).take(SOURCES_MAX);
-        let from = online.map(|node| (node.uuid, node.address.clone())).collect();
+        let from = online.map(|node| Node::clone(node)).collect();
         let mut to = Vec::new();
         let mut down = Vec::new();
         for node in state.nodes.values().filter(|node| node.vm_capable) {
             if facts.answer(node.uuid, &TypedQuery::boot_id()).is_some() {
-                to.push((node.uuid, node.name.clone()));
+                to.push(Node::clone(node));
             } else if !sources.contains(&node.uuid) {
                 down.push(node.name.as_str());
             }
@@ -65,8 +65,11 @@ impl Distribution {
         done: &[StepRecord],
     ) -> Vec<Step> {
         let mut steps = Vec::new();
-        for (node, name) in &self.to {
-            let from = self.from.iter().filter(|(source, _)| source != node).cloned().collect();
+        for target in &self.to {
+            let Node { uuid: node, name, .. } = target;
+            let sources = self.from.iter().filter(|source| source.uuid != *node);
+            let from =
+                sources.map(|source| (source.uuid, source.bulk_address_for(target))).collect();
             let action = ImageAction::Fetch { content: content.clone(), from, instance: None };
             let fetch = StepAction::call(*node, NodeImage { image, action });
             let has_failed =

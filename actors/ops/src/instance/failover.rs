@@ -101,7 +101,7 @@ impl LogicalUnit for InstanceFailover {
     }
 
     fn steps(&self, plan: &FailoverPlan, done: &[StepRecord]) -> Vec<Step> {
-        relocation::steps(plan, self.shutdown_timeout.0, done)
+        relocation::steps(plan, self.shutdown_timeout.0, relocation::kept_locks, done)
     }
 }
 

@@ -5,8 +5,10 @@
 //! back, after it none can. If the remaining work on the source node fails, `--cleanup` finishes
 //! it.
 
+mod channels;
 mod cleanup;
 mod live;
+mod locks;
 mod post_copy;
 mod switchover;
 
@@ -98,7 +100,7 @@ impl LogicalUnit for InstanceMigrate {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        relocation::locks(self, stage, state)
+        locks::declare(self, stage, state)
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -183,7 +185,9 @@ impl LogicalUnit for InstanceMigrate {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         match plan {
             Plan::Live(plan) => live::steps(plan, done),
-            Plan::Failover(plan) => relocation::steps(plan, SHUTDOWN_TIMEOUT.0, done),
+            Plan::Failover(plan) => {
+                relocation::steps(plan, SHUTDOWN_TIMEOUT.0, locks::after_selection, done)
+            }
             Plan::CleanUp(plan) => cleanup::steps(plan, done),
         }
     }

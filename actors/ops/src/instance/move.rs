@@ -24,12 +24,14 @@ use super::create::create_disk_step;
 use super::migrate::{Migration, can_run_query, with_disks};
 use super::snapshots::copy::{self, SnapshotCopy};
 use crate::steps::activation::activation_steps;
+use crate::steps::changed_blocks::ChangesMove;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::mirror::{check_usable, discard_step};
 use crate::steps::policy::check_new_group;
 use crate::steps::relocation::keep_down_delta;
+use crate::steps::transfer::CopyRoute;
 use crate::steps::wipe::wipe_padding_steps;
 use crate::steps::{cdrom, disk_sizes, guest};
 use crate::{
@@ -49,8 +51,10 @@ pub struct Plan {
     spec: GuestSpec,
     /// The steps that fetch the ISOs of a guest that restarts to the target node.
     iso_steps: Vec<Step>,
+    /// The steps that take the changed blocks along, unless the move is live.
+    changes_steps: Vec<Step>,
+    route: CopyRoute,
     log_lines: Vec<String>,
-    compression: u8,
     /// Whether the cluster wipes new disks.
     wipes: bool,
     /// The migration plan, for a live move.
@@ -59,8 +63,8 @@ pub struct Plan {
 
 impl Plan {
     fn snapshot_copy(&self) -> SnapshotCopy<'_> {
-        let Self { old, new, source, compression, .. } = self;
-        SnapshotCopy { old, new, source, compression: *compression }
+        let Self { old, new, route, .. } = self;
+        SnapshotCopy { old, new, route }
     }
 }
 
@@ -196,6 +200,9 @@ impl LogicalUnit for InstanceMove {
         };
         Ok(Plan {
             migration: self.live.then(live).transpose()?.map(Box::new),
+            changes_steps: ChangesMove { old, new: &new, source, target, is_live: false }
+                .steps(state),
+            route: CopyRoute { compression, ..CopyRoute::new(state, source, target) },
             old: old.clone(),
             is_up: restarts || self.live,
             new,
@@ -204,7 +211,6 @@ impl LogicalUnit for InstanceMove {
             spec,
             iso_steps,
             log_lines,
-            compression,
             wipes: guest::cluster(state)?.settings.prealloc_wipe_disks,
         })
     }
@@ -244,6 +250,7 @@ impl LogicalUnit for InstanceMove {
                 steps.extend(pairs.flat_map(|(from, to)| copy_steps(plan, from, to, done)));
             }
             steps.push(assign_step(plan, done));
+            steps.extend(plan.changes_steps.iter().cloned());
         }
         let originals = old.volumes(source.uuid).into_iter();
         steps.extend(originals.map(|disk| discard_step("the original of disk", source.uuid, disk)));

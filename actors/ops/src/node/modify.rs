@@ -100,6 +100,10 @@ impl LogicalUnit for NodeSetParams {
     /// Locks all nodes if another one may be promoted, because its flags then change too.
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let node = find(self, state)?;
+        // An operator must be able to slow down the transfers that hold the node's locks.
+        if self.changes_only_transfers() {
+            return Ok(one_stage([(LockName::settings(), LockMode::Exclusive)]));
+        }
         let levels = if self.auto_promote && might_demote(self) {
             [LockLevel::Node, LockLevel::NodeRes].map(LockName::set)
         } else {

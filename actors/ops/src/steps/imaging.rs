@@ -152,8 +152,11 @@ pub(crate) fn fetch_steps(
         ));
     }
     online.sort_by_key(|other| other.group != node.group);
-    let from =
-        online.iter().take(SOURCES_MAX).map(|other| (other.uuid, other.address.clone())).collect();
+    let from = online
+        .iter()
+        .take(SOURCES_MAX)
+        .map(|other| (other.uuid, other.bulk_address_for(node)))
+        .collect();
     let action =
         ImageAction::Fetch { content: image.content.clone(), from, instance: Some(instance) };
     let get = StepAction::call(node.uuid, NodeImage { image: image.uuid, action });

@@ -5,6 +5,7 @@
 pub(crate) mod activation;
 pub(crate) mod allocator;
 pub(crate) mod cdrom;
+pub(crate) mod changed_blocks;
 pub(crate) mod departures;
 pub(crate) mod description;
 pub(crate) mod disk_damage;

@@ -24,6 +24,7 @@ use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
+use super::changed_blocks::ChangesMove;
 use super::growth::PendingGrowths;
 use super::{cdrom, fence, target_node};
 use crate::steps::allocator::locks_after_selection;
@@ -141,6 +142,11 @@ pub(crate) fn locks(
     Ok(last_stage(guest::node_locks(alive.into_iter()).chain(shared)))
 }
 
+/// The [`locks`] to keep when an allocator has selected the target.
+pub(crate) fn kept_locks(instance: &Instance, target: NodeUuid) -> Vec<(LockName, LockMode)> {
+    locks_after_selection(&instance.name, instance.nodes().chain([target]))
+}
+
 /// The hook of an opcode that moves an instance. It runs on the master, the instance's nodes and
 /// the target node, or on all possible targets while none is selected.
 pub(crate) fn hook(hook: &'static str, op: &impl MoveOpcode, state: &ClusterState) -> Option<Hook> {
@@ -189,6 +195,8 @@ pub struct FailoverPlan {
     cleanup_steps: Vec<Step>,
     /// The steps that fetch the guest's ISOs to the target node.
     iso_steps: Vec<Step>,
+    /// The steps that take its changed blocks along.
+    changes_steps: Vec<Step>,
     /// The replicas on the source node that are inactive, for example after a reboot, and so cannot
     /// sync to the target. `None` if the source node is unreachable.
     inactive_on_source: Option<Replicas>,
@@ -308,6 +316,9 @@ pub(crate) fn check(
     };
     let cleanup_steps = guest::stop_leftovers_steps(state, facts, instance);
     let growths = PendingGrowths::new(state, instance, target.uuid);
+    let changes = ChangesMove { old: instance, new: instance, source, target, is_live: false };
+    let has_same_data = source_reachable && !forced && lost_disks.is_empty();
+    let changes_steps = if has_same_data { changes.steps(state) } else { Vec::new() };
     let source = source.as_ref().clone();
     let target = target.clone();
     let instance = instance.clone();
@@ -323,6 +334,7 @@ pub(crate) fn check(
         outdated_epoch,
         cleanup_steps,
         iso_steps,
+        changes_steps,
         inactive_on_source,
         inactive_on_target,
         fence_steps,
@@ -439,17 +451,11 @@ impl StepBuilder {
         }
     }
 
-    /// Returns the steps. If an allocator selected the target, the first step releases the locks on
-    /// the other nodes.
-    pub(crate) fn build(
-        mut self,
-        instance: &Instance,
-        target: &Node,
-        is_selected: bool,
-    ) -> Vec<Step> {
-        if let Some(first) = self.steps.first_mut().filter(|_| is_selected) {
-            let nodes = instance.nodes().chain([target.uuid]);
-            first.keeps = Some(locks_after_selection(&instance.name, nodes));
+    /// Returns the steps. From the first one on, the opcode keeps only the locks in `kept`, if
+    /// given.
+    pub(crate) fn build(mut self, kept: Option<Vec<(LockName, LockMode)>>) -> Vec<Step> {
+        if let Some(first) = self.steps.first_mut().filter(|_| kept.is_some()) {
+            first.keeps = kept;
         }
         self.steps
     }
@@ -464,10 +470,12 @@ fn offline_warning(instance: &Instance, source: &Node) -> String {
 }
 
 /// Returns the steps of a failover. Once the instance is assigned to the target node it stays
-/// there, even if its start fails.
+/// there, even if its start fails. `kept_locks` returns those that remain if an allocator has
+/// selected the target.
 pub(crate) fn steps(
     plan: &FailoverPlan,
     shutdown_timeout: Millis,
+    kept_locks: fn(&Instance, NodeUuid) -> Vec<(LockName, LockMode)>,
     done: &[StepRecord],
 ) -> Vec<Step> {
     let FailoverPlan { instance, source, source_reachable, target, spec, .. } = plan;
@@ -532,6 +540,7 @@ pub(crate) fn steps(
         deltas.extend(keep_down_delta(instance, is_up));
     }
     builder.add(assign);
+    builder.add_all(plan.changes_steps.iter().cloned());
     builder.add_all(plan.growths.steps(done));
     if is_up {
         let node = &target.name;
@@ -539,7 +548,7 @@ pub(crate) fn steps(
         builder.log(format!("* starting the instance on the target node {node}"));
         builder.add(guest::start_step(spec, target, false));
     }
-    builder.build(instance, target, plan.is_target_selected)
+    builder.build(plan.is_target_selected.then(|| kept_locks(instance, target.uuid)))
 }
 
 /// Marks an instance down whose user has shut it down. That is only known for the current run of

@@ -1,19 +1,25 @@
 //! Steps that copy a disk, to another node or within one.
 
-use gantry_model::config::{Node, Volume};
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{BulkAddress, Node, StreamCount, Volume};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::{
     CloneAction, DiskClone, DiskFetch, DiskOffer, DiskVersion, TargetContent,
 };
 use gantry_model::units::{MiB, Millis};
+use serde::{Deserialize, Serialize};
 
-use crate::steps::wipe::split_into_chunks;
+use crate::steps::wipe::CHUNKS_MAX;
 
 /// Maximum number of retries per disk, each after [`RETRY_DELAY`]. This covers a daemon restart or
 /// a short network outage. More retries would keep the guest down for an unreadable disk.
 const RETRIES_MAX: usize = 4;
 const RETRY_DELAY: Millis = Millis(5_000);
+
+/// How much one step copies between nodes, unless the disk would need too many steps. Each step
+/// opens new connections, which must get up to speed. Larger steps delay a cancellation.
+const TRANSFER_SIZE_MIN: MiB = MiB(1024);
 
 /// Returns the attempts of a transfer so far. After an interruption it waits, lets `reopen` grant
 /// the access again, and repeats the whole step. Any other failure ends the opcode.
@@ -76,29 +82,68 @@ impl LocalCopy {
     }
 }
 
-/// A copy of the volume `from` on node `source` to the volume `to` on node `target`.
+/// How disks get from one node to another.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(crate) struct CopyRoute {
+    pub(crate) source: NodeUuid,
+    pub(crate) target: NodeUuid,
+    pub(crate) source_address: BulkAddress,
+    pub(crate) streams: StreamCount,
+    /// The deflate level, or 0 for no compression.
+    pub(crate) compression: u8,
+}
+
+impl CopyRoute {
+    /// A route without compression.
+    pub(crate) fn new(state: &ClusterState, source: &Node, target: &Node) -> Self {
+        Self {
+            target: target.uuid,
+            source_address: source.bulk_address_for(target),
+            streams: state.node_parameters(source).transfer_streams,
+            ..Self::within(source)
+        }
+    }
+
+    /// The route of disks that stay on their node.
+    pub(crate) fn within(node: &Node) -> Self {
+        Self {
+            source: node.uuid,
+            target: node.uuid,
+            source_address: node.bulk_address_for(node),
+            streams: StreamCount::ONE,
+            compression: 0,
+        }
+    }
+}
+
+/// Returns the offset and size of each step of a copy between nodes.
+pub(crate) fn split_into_transfers(size: MiB) -> impl Iterator<Item = (MiB, MiB)> {
+    let chunk = TRANSFER_SIZE_MIN.0.max(size.0.div_ceil(CHUNKS_MAX));
+    let offsets = (0..size.0.div_ceil(chunk)).map(move |index| index * chunk);
+    offsets.map(move |offset| (MiB(offset), MiB(chunk.min(size.0 - offset))))
+}
+
+/// A copy of the volume `from` on the route's source node to the volume `to` on its target node.
 pub(crate) struct Transfer<'a> {
-    pub(crate) source: &'a Node,
+    pub(crate) route: &'a CopyRoute,
     pub(crate) from: Volume,
     pub(crate) version: DiskVersion,
-    pub(crate) target: NodeUuid,
     pub(crate) to: Volume,
     /// What `to` holds.
     pub(crate) content: TargetContent,
-    /// The deflate level, or 0 for no compression.
-    pub(crate) compression: u8,
 }
 
 impl Transfer<'_> {
     fn offer(&self, to: Option<NodeUuid>) -> StepAction {
         let offer = DiskOffer { disk: self.from.clone(), version: self.version, to };
-        StepAction::call(self.source.uuid, offer)
+        StepAction::call(self.route.source, offer)
     }
 
     /// Returns the steps that offer and copy the disk. A failed chunk is retried, and earlier
     /// chunks are kept. The caller withdraws the offer afterwards.
     pub(crate) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
-        self.steps_in_chunks(split_into_chunks(MiB(0), self.to.size), done)
+        self.steps_in_chunks(split_into_transfers(self.to.size), done)
     }
 
     /// Like [`Self::steps`], with the offset and size of each chunk.
@@ -108,7 +153,8 @@ impl Transfer<'_> {
         done: &[StepRecord],
     ) -> Vec<Step> {
         let index = self.to.index;
-        let offer_step = || Step::new(format!("offer disk {index}"), self.offer(Some(self.target)));
+        let offer_step =
+            || Step::new(format!("offer disk {index}"), self.offer(Some(self.route.target)));
         let message = format!("* copying disk {index}");
         let mut steps = vec![offer_step().undone_by(self.offer(None)).with_message(message)];
         let is_for_disk = |record: &&StepRecord| {
@@ -127,13 +173,14 @@ impl Transfer<'_> {
                     target: self.content,
                     from: self.from.uuid,
                     version: self.version,
-                    source: self.source.uuid,
-                    source_address: self.source.address.clone(),
-                    compression: self.compression,
+                    source: self.route.source,
+                    source_address: self.route.source_address.clone(),
+                    streams: self.route.streams,
+                    compression: self.route.compression,
                 };
                 let name = format!("copy disk {index} from offset {offset}");
                 steps.push(
-                    Step::new(name, StepAction::call(self.target, fetch))
+                    Step::new(name, StepAction::call(self.route.target, fetch))
                         .may_fail_if(n_retries < RETRIES_MAX),
                 );
                 if failures.next() != Some(true) || n_retries == RETRIES_MAX {

@@ -22,7 +22,7 @@ const SINGLE_STEP_SIZE_MAX: MiB = MiB(256);
 
 /// The maximum number of chunks per disk, which keeps 16 disks below an opcode's step limit. Larger
 /// disks get larger chunks.
-const CHUNKS_MAX: u64 = 50;
+pub(crate) const CHUNKS_MAX: u64 = 50;
 
 /// One step for each chunk of each disk.
 pub(crate) fn wipe_disks_steps(disks: impl Iterator<Item = Volume>, node: &Node) -> Vec<Step> {

@@ -186,7 +186,7 @@ fn assign_neighbors(
         let n_neighbors = count_neighbors(depth, ring.len());
         for (position, node) in ring.iter().enumerate() {
             let next = ring.iter().cycle().skip(position + 1).take(n_neighbors);
-            let next = next.map(|neighbor| (neighbor.uuid, neighbor.address.clone()));
+            let next = next.map(|neighbor| (neighbor.uuid, neighbor.bulk_address_for(node)));
             checks.entry(node.uuid).or_default().neighbors.extend(next);
         }
     }

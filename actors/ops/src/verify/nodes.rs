@@ -164,6 +164,12 @@ fn check_neighbors(
         let text = format!("it cannot connect to node {name} at {address}");
         findings.add_error(Code::NodeNet, node.name.as_str(), text, fix);
     }
+    for (other, reason) in &examination.bulk_fallbacks {
+        let name = scope.state.name_of_node(*other);
+        let text = format!("memory and disks cannot take their usual way to node {name}: {reason}");
+        let fix = "allow TCP to the daemon's port between them, also on the secondary network";
+        findings.add_warning(Code::NodeNet, node.name.as_str(), text, fix.to_owned());
+    }
 }
 
 fn check_orphans(

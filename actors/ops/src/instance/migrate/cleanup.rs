@@ -223,8 +223,7 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
         script.add(Step::new(name, action).settles());
     }
     if let Some(limits) = plan.post_copy {
-        let split =
-            PostCopy { instance, source: other.uuid, target: host, epoch: plan.epoch, limits };
+        let split = PostCopy { instance, source: other, target: host, epoch: plan.epoch, limits };
         script.log(format!("* fetching the rest of the memory from node {}", other.name));
         script.add(split.resume_step());
         split.add_transfer_steps(&mut script, done);

@@ -24,8 +24,9 @@ use serde::{Deserialize, Serialize};
 
 use super::super::modify::balloon_step;
 use super::post_copy::{PostCopy, progress_reports};
-use super::switchover;
+use super::{channels, locks, switchover};
 use crate::require_answer;
+use crate::steps::changed_blocks::ChangesMove;
 use crate::steps::live_copy::report_interval;
 use crate::steps::mirror::Replicas;
 use crate::steps::policy::check_new_group;
@@ -49,12 +50,16 @@ pub struct Migration {
     paused: bool,
     /// Whether the target node may resume the guest without waiting for the master.
     direct_switchover: bool,
+    /// See [`MigrationLimits::channels`].
+    channels: u8,
     /// The size to balloon the guest down to first, because the target node has no more memory.
     shrinks_to: Option<MiB>,
     /// The epoch of a stale guest on the target node.
     leftover_epoch: Option<RunEpoch>,
     /// The steps that fetch the guest's ISOs to the target node.
     iso_steps: Vec<Step>,
+    /// The steps that take its changed blocks along.
+    changes_steps: Vec<Step>,
     /// The first lines of the job log.
     log_lines: Vec<String>,
     /// Whether an allocator chose the target node.
@@ -86,9 +91,10 @@ impl Migration {
         let Self { instance, source, target, spec, .. } = self;
         let limits = MigrationLimits {
             direct_switchover: self.direct_switchover,
+            channels: self.channels,
             ..MigrationLimits::from_hvparams(&spec.hvparams)
         };
-        PostCopy { instance, source: source.uuid, target, epoch: spec.epoch, limits }
+        PostCopy { instance, source, target, epoch: spec.epoch, limits }
     }
 }
 
@@ -191,10 +197,12 @@ pub(super) fn check(
     {
         params.forbid_post_copy();
     }
+    let limits = MigrationLimits::from_hvparams(&hvparams);
+    let target_version = hypervisor_version(facts, target, movable)?;
+    let changes = ChangesMove { old: instance, new: instance, source, target, is_live: true };
     // The switch to post-copy is a step of its own, and a non-live migration pauses long anyway.
-    let direct_switchover = mode == MigrationMode::Live
-        && switchover::is_possible(instance)
-        && !MigrationLimits::from_hvparams(&hvparams).post_copy;
+    let direct_switchover =
+        mode == MigrationMode::Live && switchover::is_possible(instance) && !limits.post_copy;
     Ok(Migration {
         instance: instance.clone(),
         source: source.as_ref().clone(),
@@ -202,6 +210,8 @@ pub(super) fn check(
         live: mode == MigrationMode::Live,
         paused,
         direct_switchover,
+        channels: channels::count(state, source, movable, limits, &target_version),
+        changes_steps: changes.steps(state),
         leftover_epoch: find_outdated_guest(facts, instance, target)?,
         iso_steps: cdrom::fetch_steps(state, &spec, target)?,
         spec: GuestSpec { hvparams, balloon, ..spec },
@@ -220,12 +230,7 @@ fn check_versions(
     source: &Node,
     target: &Node,
 ) -> Result<Vec<String>, Fault> {
-    let kind = guest.report.hypervisor;
-    let version = |node: &Node| -> Result<String, Fault> {
-        let info = require_answer(facts, node, &TypedQuery::node())?;
-        let known = info.hypervisors.iter().find(|(known, _)| *known == kind);
-        Ok(known.map(|(_, version)| version.clone()).unwrap_or_default())
-    };
+    let version = |node| hypervisor_version(facts, node, guest);
     let to = version(target)?;
     let (from, reason) = match &guest.compatible_versions {
         CompatibleVersions::All => return Ok(Vec::new()),
@@ -256,6 +261,13 @@ fn check_versions(
     Ok(vec![mismatch, "  continuing anyway (told to ignore version mismatch)".to_owned()])
 }
 
+/// The version of the guest's hypervisor that is installed on a node. Empty if it has none.
+fn hypervisor_version(facts: &Facts, node: &Node, guest: &MovableGuest) -> Result<String, Fault> {
+    let info = require_answer(facts, node, &TypedQuery::node())?;
+    let known = info.hypervisors.iter().find(|(known, _)| *known == guest.report.hypervisor);
+    Ok(known.map(|(_, version)| version.clone()).unwrap_or_default())
+}
+
 /// Returns the first number in a version string, which may contain other words.
 fn parse_first_number(version: &str) -> Option<u32> {
     let digits = version.split(|c: char| !c.is_ascii_digit()).find(|part| !part.is_empty());
@@ -274,7 +286,9 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
         .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, target.uuid, epoch)));
     open_disks_shared(plan, &mut script);
     prepare(plan, &mut script);
+    let first_transfer = script.steps.len();
     let split = send_memory(plan, &mut script, done);
+    script.steps[first_transfer].keeps = Some(locks::during_transfer(instance, target.uuid));
     // If the link failed in the meantime, the guest has written only to the source replica.
     script.add_all(Replicas::for_node(instance, source.uuid).change_steps(&ReplicaChange::Confirm));
     script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
@@ -293,7 +307,8 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.add_all(Replicas::for_node(instance, source.uuid).demote_steps());
     script.log(format!("* opening instance disks on node {} in exclusive mode", target.name));
     script.add_all(Replicas::for_node(instance, target.uuid).single_primary_steps());
-    script.build(instance, target, plan.uses_allocator)
+    script.add_all(plan.changes_steps.iter().cloned());
+    script.build(plan.uses_allocator.then(|| locks::after_selection(instance, target.uuid)))
 }
 
 /// Records that the target's replicas take over. Both sides are primary at this point, so both
@@ -321,8 +336,13 @@ fn prepare(plan: &Migration, script: &mut StepBuilder) {
     script.add(reserve_epoch_step(plan).undone_by(resume_source));
     let with_disks = with_disks::is_needed(instance);
     let direct_switchover = plan.direct_switchover;
-    let accept =
-        InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks, direct_switchover };
+    let accept = InstanceAccept {
+        spec: spec.clone(),
+        from: source.uuid,
+        with_disks,
+        direct_switchover,
+        channels: plan.channels,
+    };
     let name = format!("accept instance {} on node {}", instance.name, target.name);
     let accept = Step::new(name, StepAction::call(target.uuid, accept));
     if direct_switchover {

@@ -5,6 +5,9 @@
 //! point, any number of times, and the target may lose power. A partition breaks the connection,
 //! delays the signal and the master's calls without limit, or makes the master give up on a call
 //! whatever its effect.
+//!
+//! The memory travels on channels of its own (`multifd`). Each delivers its last pages at any time,
+//! or breaks while the main connection and the other channels still work.
 
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::rpc::calls::NodeCall;
@@ -15,6 +18,10 @@ use crate::fixture::node_id;
 
 const NEVER_TWICE: &str = "the source never executes once the target has";
 const NEVER_LOST: &str = "only a crash of QEMU or its machine loses the guest";
+const NEVER_IN_PART: &str = "the target never executes without all memory";
+
+/// More channels add states, but no new order of events.
+const N_CHANNELS: usize = 2;
 
 /// A rule of the protocol that a test switches off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +38,17 @@ enum Rule {
     RollbackNeedsProof,
     /// The cleanup does not trust the states that it has seen.
     CleanupNeedsProof,
+    /// The target's QEMU loads the devices only after the last page of every channel.
+    LoadAwaitsChannels,
+}
+
+/// A connection that carries memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Channel {
+    Sending,
+    /// The target has its last page.
+    Delivered,
+    Broken,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -109,6 +127,7 @@ struct State {
     answer: Option<bool>,
     source: Source,
     target: Target,
+    channels: [Channel; N_CHANNELS],
     /// The source's daemon runs the transfer, even if the master has given up on it.
     is_transferring: bool,
     // Once one of these three has been sent, it may arrive at any time.
@@ -128,6 +147,10 @@ impl State {
         if matches!(self.source, Source::Sending | Source::Paused) {
             self.source = Source::Running;
         }
+    }
+
+    fn has_all_memory(&self) -> bool {
+        self.channels == [Channel::Delivered; N_CHANNELS]
     }
 
     fn is_taken_over(&self) -> bool {
@@ -169,6 +192,8 @@ enum Action {
     AskSource,
     AskTarget,
     Pause,
+    Deliver(usize),
+    BreakChannel(usize),
     Load,
     Acknowledge,
     /// The signal leaves before the transfer ends, whatever becomes of its call.
@@ -332,6 +357,7 @@ impl Model for Switchover {
             answer: None,
             source: Source::Running,
             target: Target::Absent,
+            channels: [Channel::Sending; N_CHANNELS],
             is_transferring: false,
             last_byte_sent: false,
             signal_sent: false,
@@ -345,6 +371,7 @@ impl Model for Switchover {
 
     fn actions(&self, _: &State, actions: &mut Vec<Action>) {
         actions.extend(ACTIONS);
+        actions.extend((0..N_CHANNELS).flat_map(|n| [Action::Deliver(n), Action::BreakChannel(n)]));
     }
 
     /// Returns `None` if the action is not possible in this state.
@@ -377,7 +404,16 @@ impl Model for Switchover {
                 state.last_byte_sent = true;
                 state.signal_sent |= !self.has(Rule::SignalAfterCompletion);
             }
+            Action::Deliver(n) if last.last_byte_sent && last.channels[n] == Channel::Sending => {
+                state.channels[n] = Channel::Delivered;
+            }
+            Action::BreakChannel(n) if last.channels[n] == Channel::Sending => {
+                state.channels[n] = Channel::Broken;
+            }
             Action::Load if last.last_byte_sent && last.target == Target::Waiting => {
+                if !last.has_all_memory() && self.has(Rule::LoadAwaitsChannels) {
+                    return None;
+                }
                 state.target = Target::Loaded;
                 state.ack_in_flight = true;
             }
@@ -446,6 +482,13 @@ impl Model for Switchover {
             Property::<Self>::always(NEVER_LOST, |_, state| {
                 state.qemu_has_crashed || state.source != Source::Gone || state.is_taken_over()
             }),
+            Property::<Self>::always(NEVER_IN_PART, |_, state| {
+                !state.target_has_run || state.has_all_memory()
+            }),
+            Property::<Self>::sometimes("the source resumes after a channel broke", |_, state| {
+                let has_broken = state.channels.contains(&Channel::Broken);
+                has_broken && state.last_byte_sent && state.source == Source::Running
+            }),
             Property::<Self>::sometimes("the target runs without the master", |_, state| {
                 state.target_has_run && !state.resume_sent
             }),
@@ -474,4 +517,10 @@ fn a_guest_runs_twice_without_any_one_of_the_rules() {
         let checker = Switchover::new(Some(rule)).checker().spawn_bfs().join();
         assert!(checker.discovery(NEVER_TWICE).is_some(), "{rule:?}");
     }
+}
+
+#[test]
+fn the_main_connection_alone_does_not_prove_that_the_memory_has_arrived() {
+    let checker = Switchover::new(Some(Rule::LoadAwaitsChannels)).checker().spawn_bfs().join();
+    assert!(checker.discovery(NEVER_IN_PART).is_some());
 }

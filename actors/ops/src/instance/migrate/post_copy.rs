@@ -2,7 +2,7 @@
 //! memory from the source node.
 
 use gantry_model::config::{Instance, Node};
-use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::ids::RunEpoch;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::{
     InstanceMigrate, InstanceResume, MigrationInProgress, MigrationLimits, MigrationStage,
@@ -24,7 +24,7 @@ fn post_copy_report_interval(n_reports: usize) -> Millis {
 #[derive(Clone, Copy)]
 pub(super) struct PostCopy<'a> {
     pub(super) instance: &'a Instance,
-    pub(super) source: NodeUuid,
+    pub(super) source: &'a Node,
     pub(super) target: &'a Node,
     /// The epoch of the guest on the target node.
     pub(super) epoch: RunEpoch,
@@ -52,7 +52,7 @@ impl PostCopy<'_> {
             live: true,
             with_disks: false,
             target: self.target.uuid,
-            target_address: self.target.address.clone(),
+            target_address: self.target.bulk_address_for(self.source),
             limits: self.limits,
             report_after,
             stage,
@@ -62,14 +62,16 @@ impl PostCopy<'_> {
     /// Switches to post-copy. After this step, the source node cannot resume the guest.
     pub(super) fn switch_step(&self) -> Step {
         let call = self.call(MigrationStage::Switch, report_interval(0));
-        Step::new("switch to post-copy", StepAction::call(self.source, call)).settles()
+        Step::new("switch to post-copy", StepAction::call(self.source.uuid, call)).settles()
     }
 
     /// Resumes the guest and tells the target node which node has the remaining memory.
     pub(super) fn resume_step(&self) -> Step {
         let Self { instance, target, .. } = self;
-        let call =
-            InstanceResume { rest_from: Some(self.source), ..resume_call(instance, self.epoch) };
+        let call = InstanceResume {
+            rest_from: Some(self.source.uuid),
+            ..resume_call(instance, self.epoch)
+        };
         let name = format!("resume instance {} on node {}", instance.name, target.name);
         Step::new(name, StepAction::call(target.uuid, call))
     }
@@ -78,7 +80,7 @@ impl PostCopy<'_> {
     pub(super) fn add_transfer_steps(&self, script: &mut StepBuilder, done: &[StepRecord]) {
         let send = |n_reports: usize| {
             let call = self.call(MigrationStage::Rest, post_copy_report_interval(n_reports));
-            Step::new("send the rest of the memory", StepAction::call(self.source, call))
+            Step::new("send the rest of the memory", StepAction::call(self.source.uuid, call))
         };
         // Each transfer follows a resume call, whose answer may be that no memory is missing.
         let mut resumes = done.iter().filter(|record| record.call::<InstanceResume>().is_some());

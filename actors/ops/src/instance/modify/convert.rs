@@ -27,6 +27,7 @@ use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
 use crate::steps::live_copy;
 use crate::steps::mirror::{Replicas, check_usable, discard_step};
+use crate::steps::transfer::CopyRoute;
 use crate::steps::wipe::wipe_chunks_steps;
 use crate::steps::{disk_sizes, guest, links, replica_checks};
 use crate::{node, wrong_input, wrong_state};
@@ -297,7 +298,7 @@ pub(super) fn copy_steps(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         return plan.copies.clone();
     }
     let Plan { old, new, node, .. } = plan;
-    let snapshots = SnapshotCopy { old, new, source: node, compression: 0 };
+    let snapshots = SnapshotCopy { old, new, route: &CopyRoute::within(node) };
     let mut steps = snapshots.steps(done);
     if !plan.switches_disks {
         let pairs = old.disks.iter().zip(&new.disks);

@@ -4,7 +4,7 @@
 //! old UUID. This needs nothing from a storage but its snapshots, so it also works between two
 //! templates. Removing a new disk removes its snapshots, so these steps need no undo of their own.
 
-use gantry_model::config::{Disk, Instance, Node, Snapshot, SnapshotState};
+use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
@@ -12,7 +12,7 @@ use gantry_model::rpc::calls::{DiskVersion, InstanceSnapshot, SnapshotAction, Ta
 use gantry_model::units::MiB;
 
 use crate::steps::disk_sizes::initial_content;
-use crate::steps::transfer::{LocalCopy, Transfer};
+use crate::steps::transfer::{CopyRoute, LocalCopy, Transfer, split_into_transfers};
 use crate::steps::wipe::split_into_chunks;
 use crate::wrong_state;
 
@@ -71,9 +71,7 @@ fn has_disk(snapshots: &[Snapshot], disk: DiskUuid) -> bool {
 pub(crate) struct SnapshotCopy<'a> {
     pub(crate) old: &'a Instance,
     pub(crate) new: &'a Instance,
-    pub(crate) source: &'a Node,
-    /// The deflate level between nodes, or 0 for no compression.
-    pub(crate) compression: u8,
+    pub(crate) route: &'a CopyRoute,
 }
 
 impl SnapshotCopy<'_> {
@@ -114,24 +112,26 @@ impl SnapshotCopy<'_> {
         content: TargetContent,
         done: &[StepRecord],
     ) -> Vec<Step> {
-        let Self { old, new, source, compression } = *self;
-        let from = old.volume(from, source.uuid);
+        let Self { old, new, route } = *self;
+        let from = old.volume(from, route.source);
         let to = new.volume(to, new.primary);
-        let chunks = if version == DiskVersion::Current || count_copies(old) <= CHUNKED_COPIES_MAX {
+        let is_chunked = version == DiskVersion::Current || count_copies(old) <= CHUNKED_COPIES_MAX;
+        let chunks = if !is_chunked {
+            vec![(MiB(0), to.size)]
+        } else if route.source == route.target {
             split_into_chunks(MiB(0), to.size).collect()
         } else {
-            vec![(MiB(0), to.size)]
+            split_into_transfers(to.size).collect()
         };
-        if source.uuid != new.primary {
-            let target = new.primary;
-            let transfer = Transfer { source, from, version, target, to, content, compression };
+        if route.source != route.target {
+            let transfer = Transfer { route, from, version, to, content };
             let mut steps = transfer.steps_in_chunks(chunks.into_iter(), done);
             steps.push(transfer.withdraw_step());
             return steps;
         }
 
         let index = to.index;
-        let copy = LocalCopy { node: source.uuid, from, version, to, content };
+        let copy = LocalCopy { node: route.source, from, version, to, content };
         let mut steps = copy.steps(chunks.into_iter());
         steps.push(Step::new(format!("release disk {index}"), copy.close_action()));
         steps

@@ -28,7 +28,7 @@ use crate::steps::growth::check_finished;
 use crate::steps::guest;
 use crate::steps::live_copy;
 use crate::steps::mirror::Replicas;
-use crate::steps::transfer::{LocalCopy, Transfer};
+use crate::steps::transfer::{CopyRoute, LocalCopy, Transfer};
 use crate::steps::wipe::{split_into_chunks, wipe_chunks_steps};
 use crate::wrong_state;
 
@@ -62,6 +62,7 @@ pub(crate) struct Filling {
     source: Instance,
     /// The node that reads them: the clone's node if it can, or else the source's.
     reader: Node,
+    route: CopyRoute,
     origin: Origin,
     /// Whether the cluster wipes new disks.
     wipes: bool,
@@ -212,7 +213,9 @@ impl CloneSource {
             && source_node.group == node.group;
         let reader = if is_reachable { node } else { source_node };
         let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
-        let filling = Filling { source: source.clone(), reader: reader.clone(), origin, wipes };
+        let route = CopyRoute::new(state, reader, node);
+        let filling =
+            Filling { source: source.clone(), reader: reader.clone(), route, origin, wipes };
         Ok(Content::Clone(Box::new(filling)))
     }
 }
@@ -308,13 +311,11 @@ impl Filling {
                 }
                 Some(from) => {
                     let transfer = Transfer {
-                        source: &self.reader,
+                        route: &self.route,
                         from: from.clone(),
                         version: self.version(),
-                        target: node,
                         to: clone.volume(disk, node),
                         content: initial_content(disk, done),
-                        compression: 0,
                     };
                     steps.extend(transfer.steps(done));
                 }

@@ -202,7 +202,7 @@ impl Dumps {
                 script: script
                     .and_then(|scripts| scripts.dump_call(OsScript::Import, volume, &volumes)),
                 export_node: self.node.uuid,
-                export_node_address: self.node.address.clone(),
+                export_node_address: self.node.bulk_address_for(&plan.node),
                 foreign: handshake.cloned(),
                 file,
                 compression,

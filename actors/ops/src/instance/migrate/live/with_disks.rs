@@ -17,6 +17,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::super::{find_migration_blocker, movable_query};
 use super::{Migration, prepare, send_memory};
+use crate::steps::changed_blocks::ChangesMove;
 use crate::steps::live_copy::LiveCopy;
 use crate::steps::relocation::{StepBuilder, stop_outdated_step};
 use crate::steps::{cdrom, guest, live_copy};
@@ -71,6 +72,8 @@ pub(crate) fn check(
     let mut plan = super::check(&op, state, facts, old, target)?;
     // A move changes the configuration before the guest resumes.
     plan.direct_switchover = false;
+    let changes = ChangesMove { old, new, source: &plan.source, target, is_live: true };
+    plan.changes_steps = changes.steps(state);
     for (from, to) in old.disks.iter().zip(&new.disks) {
         plan.spec.replace_disk(from.uuid, &new.volume(to, target.uuid));
     }
@@ -92,8 +95,11 @@ pub(crate) fn steps(
     script
         .add_all(plan.leftover_epoch.map(|epoch| stop_outdated_step(instance, target.uuid, epoch)));
     prepare(plan, &mut script);
-    let receiver =
-        CopyDestination { node: target.uuid, address: target.address.clone(), epoch: spec.epoch };
+    let receiver = CopyDestination {
+        node: target.uuid,
+        address: target.bulk_address_for(source),
+        epoch: spec.epoch,
+    };
     script.add_all(copies.steps(Some(&receiver), done).into_iter().filter(|_| is_needed(instance)));
     send_memory(plan, &mut script, done);
     if is_needed(instance) {
@@ -119,5 +125,6 @@ pub(crate) fn steps(
         ));
         script.add(Step::new("resume the instance again", resume_action));
     }
+    script.add_all(plan.changes_steps.iter().cloned());
     script.steps
 }
