@@ -6,6 +6,7 @@
 
 mod backup;
 mod certificates;
+mod changed_blocks;
 mod client_death;
 mod clones;
 mod commit_points;
@@ -60,4 +61,5 @@ mod takeover;
 mod takeover_series;
 mod tools;
 mod tracing;
+mod transfers;
 mod verify;

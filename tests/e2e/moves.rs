@@ -45,7 +45,7 @@ fn crash_during_move(node: usize, call: &str, failpoint: &str) {
 #[test]
 fn the_copy_replaces_the_original_and_shows_its_progress() {
     let (cluster, content) = with_instance();
-    assert!(cluster.gantry(&MOVE).success().contains("done: 10.0%"));
+    assert!(cluster.gantry(&MOVE).success().contains("done: 100.0%"));
     assert_moved(&cluster, &content);
 }
 

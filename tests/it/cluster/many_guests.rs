@@ -8,7 +8,7 @@ use gantry_link::sim::{TraceEvent, TraceKind};
 use gantry_model::config::DiskTemplate;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::opcodes::{InstanceCreate, OpCode};
+use gantry_model::opcodes::{InstanceCreate, InstanceMigrate, OpCode};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 use gantry_wire::NodeId;
@@ -191,6 +191,58 @@ fn a_start_and_a_creation_without_disks_never_get_the_same_memory() {
             codes.extend(client.wait(job).await.fault.map(|fault| fault.code));
         }
         assert_eq!(codes, [FaultCode::InsufficientResources]);
+        cluster.assert_invariants().await;
+    });
+}
+
+/// Starts diskless guests on the second node, and submits their migrations to the first at once.
+async fn migrate_together(cluster: &SimCluster, n_instances: u32, memory_mib: u32) -> Vec<JobId> {
+    let names: Vec<String> = (0..n_instances).map(|number| format!("web{number}")).collect();
+    for name in &names {
+        let op = create(name, memory_mib);
+        let op = InstanceCreate { disk_template: DiskTemplate::Diskless, disks: Vec::new(), ..op };
+        cluster.client().run_ok(op).await;
+    }
+    cluster.guests().injector().set_latency(Duration::from_secs(1));
+    let migrate = |name: &String| InstanceMigrate {
+        target_node: Some(ops::node_name(FIRST)),
+        ..ops::migrate(name)
+    };
+    cluster.client().submit_ops(names.iter().map(migrate)).await.expect("accepted")
+}
+
+#[test]
+fn of_simultaneous_migrations_exactly_those_that_fit_succeed() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        let resident =
+            InstanceCreate { pnode: Some(ops::node_name(FIRST)), ..create("big", 24 * 1024) };
+        cluster.client().run_ok(resident).await;
+        // The rest of the node's 48 GiB is enough for two.
+        let mut codes = Vec::new();
+        for job in migrate_together(&cluster, 4, 10 * 1024).await {
+            codes.extend(cluster.client().wait(job).await.fault.map(|fault| fault.code));
+        }
+        assert_eq!(codes, [FaultCode::InsufficientResources; 2]);
+        cluster.assert_invariants().await;
+    });
+}
+
+#[test]
+fn no_more_migrations_leave_a_node_at_once_than_it_allows() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        cluster.client().run_ok(ops::set_node_parameters(&[("parallel_migrations", "2")])).await;
+        let jobs = migrate_together(&cluster, 5, 128).await;
+        let mut n_open_max = 0;
+        while jobs.iter().any(|job| !cluster.state().jobs[job].status.is_final()) {
+            let state = cluster.state();
+            let open =
+                state.instances.values().filter(|instance| instance.open_migration.is_some());
+            n_open_max = n_open_max.max(open.count());
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(n_open_max, 2);
         cluster.assert_invariants().await;
     });
 }

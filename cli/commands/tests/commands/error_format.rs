@@ -28,7 +28,7 @@ const EXIT_CODES: [(&str, u8); 5] = [
 ];
 
 /// Maximum length of a message: five lines on a terminal.
-const MESSAGE_CHARS_MAX: usize = 400;
+const MESSAGE_CHARS_MAX: usize = 450;
 
 /// Prefix of filter errors. As in Ganeti, three more lines show the position and repeat the error.
 const FILTER_ERROR_PREFIX: &str = "Error while parsing query filter: ";

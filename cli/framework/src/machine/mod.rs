@@ -21,7 +21,7 @@ use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 use gantry_model::storage_units::MachineDisk;
 use gantry_model::units::Timestamp;
 
-/// The daemon's default UDP port. Ganeti's node daemon uses the same number for TCP.
+/// The daemon's default port, for UDP and TCP. Ganeti's node daemon has the same one.
 pub const DEFAULT_PORT: u16 = 1811;
 
 /// Arguments of `gantry daemon`.
