@@ -1,4 +1,4 @@
-//! Benchmarks a first backup against restic and borg, and an incremental backup after a change.
+//! Benchmarks a first backup and its restore against restic and borg, and incremental backups.
 //!
 //! The first backup is of a stopped guest, so that all three tools read the same cached file and
 //! write to the same disk. The file contains this machine's `/usr`. The incremental backup is of a
@@ -12,24 +12,67 @@ use std::process::Stdio;
 use anyhow::{Context as _, ensure};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use tokio::net::UnixListener;
 
 use crate::child::{children_cpu_us, command, cpu_us};
 use crate::daemon_fixture::block_on;
 use crate::guests::{GuestCluster, IMAGE, Monitor};
-use crate::harness::{Budget, Figure, Options};
+use crate::harness::{Budget, Figure, Options, time_us};
 use crate::voters_fixture::VoterCluster;
 
 const FIRST_MIB: u64 = 1024;
+/// The size of the disks whose guests stop or move before their backup.
+const MOVED_MIB: u64 = 1024;
 
-/// MiB per CPU second, counting the daemon and the programs that `work` waits for.
+/// The speed of work on [`FIRST_MIB`], counting the daemon and the programs that it waits for.
+struct Speed {
+    mib_per_cpu_second: f64,
+    /// How many cores were busy on average.
+    n_cores: f64,
+}
+
+fn measure_speed(
+    fixture: &GuestCluster,
+    work: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<Speed> {
+    let before_us = fixture.0.cpu_us()? + children_cpu_us()?;
+    let (wall_us, result) = time_us(work);
+    result?;
+    let cpu_us = fixture.0.cpu_us()? + children_cpu_us()? - before_us;
+    Ok(Speed { mib_per_cpu_second: FIRST_MIB as f64 * 1e6 / cpu_us, n_cores: cpu_us / wall_us })
+}
+
 fn mib_per_cpu_second(
     fixture: &GuestCluster,
     work: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<f64> {
-    let before = fixture.0.cpu_us()? + children_cpu_us()?;
-    work()?;
-    Ok(FIRST_MIB as f64 * 1e6 / (fixture.0.cpu_us()? + children_cpu_us()? - before))
+    Ok(measure_speed(fixture, work)?.mib_per_cpu_second)
+}
+
+/// Restores the first backup with Gantry and with borg. Both flush what they have written.
+fn measure_restores(fixture: &GuestCluster, dir: &Path) -> anyhow::Result<[Speed; 2]> {
+    let restore = "backup restore -t file --no-start --ignore-ipolicy --from web copy";
+    let ours = measure_speed(fixture, || fixture.run(restore).map(drop))?;
+    fixture.run("instance remove -f copy")?;
+    let borg = measure_speed(fixture, || {
+        run_tool(dir, "borg", "extract borg::first")?;
+        run_tool(dir, "sync", "--file-system .")
+    })?;
+    Ok([ours, borg])
+}
+
+fn restore_figures(passes: &[[Speed; 2]]) -> [Figure; 2] {
+    let figure = |label, unit, value: fn(&Speed) -> f64| {
+        let [ours, borg]: [Vec<f64>; 2] =
+            [0, 1].map(|side| passes.iter().map(|pass| value(&pass[side])).collect());
+        Figure::from_passes(label, unit, &ours, ("borg", &borg))
+    };
+    [
+        figure("restore", "MiB per CPU s", |speed| speed.mib_per_cpu_second)
+            .with_budget(Budget::RatioMin(1.5)),
+        figure("restore, in use", "cores", |speed| speed.n_cores).with_budget(Budget::Min(1.5)),
+    ]
 }
 
 fn run_tool(dir: &Path, program: &str, line: &str) -> anyhow::Result<()> {
@@ -84,6 +127,7 @@ fn measure_first_backup(fixture: &GuestCluster, n_passes: usize) -> anyhow::Resu
     let mut restic = Vec::new();
     let mut borg = Vec::new();
     let mut bounds = Vec::new();
+    let mut restores = Vec::new();
     for _ in 0..n_passes {
         let temp_dir = tempfile::tempdir_in(fixture.0.dir())?;
         let dir = temp_dir.path();
@@ -99,6 +143,7 @@ fn measure_first_backup(fixture: &GuestCluster, n_passes: usize) -> anyhow::Resu
         borg.push(mib_per_cpu_second(fixture, || {
             run_tool(dir, "borg", &format!("create borg::first {disk}"))
         })?);
+        restores.push(measure_restores(fixture, dir)?);
         fixture.run("repository remove -f main")?;
     }
     fixture.run("instance remove -f web")?;
@@ -107,64 +152,117 @@ fn measure_first_backup(fixture: &GuestCluster, n_passes: usize) -> anyhow::Resu
     let mut figures = peers.map(|peer| figure(peer).with_budget(Budget::RatioMin(1.5))).to_vec();
     let label = "lower bound: LZ4, BLAKE3 and AES in one loop";
     figures.push(Figure::from_passes(label, "MiB per CPU s", &bounds, ("borg", &borg)));
+    figures.extend(restore_figures(&restores));
     Ok(figures)
+}
+
+/// The running guest `web`, with a full disk and a backup of it.
+struct BackedUpGuest<'a> {
+    fixture: &'a GuestCluster,
+    /// Every QEMU of the guest connects an extra monitor to this.
+    listener: UnixListener,
+    rng: fastrand::Rng,
+    mib: u64,
+    /// Holds the repository.
+    _dir: TempDir,
+}
+
+impl<'a> BackedUpGuest<'a> {
+    fn start(fixture: &'a GuestCluster, template: &str, mib: u64) -> anyhow::Result<Self> {
+        let disk = fixture.add_instance("web", &format!("-t {template} -s {mib}M"))?;
+        let mut file = File::options().write(true).open(disk.context("no disk")?)?;
+        let mut block_data = vec![0; 1 << 20];
+        let mut rng = fastrand::Rng::with_seed(1);
+        for number in 0..mib {
+            rng.fill(&mut block_data);
+            if number == 0 {
+                block_data[..IMAGE.len()].copy_from_slice(IMAGE);
+            }
+            file.write_all(&block_data)?;
+        }
+        let dir = tempfile::tempdir_in(fixture.0.dir())?;
+        let path = dir.path().join("monitor");
+        let listener = UnixListener::bind(&path)?;
+        let extra = format!("kvm_extra=-qmp unix:{}", path.display());
+        fixture.0.run_gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
+        fixture.run("instance startup web")?;
+        add_repository(fixture, dir.path())?;
+        fixture.run("backup create web")?;
+        Ok(Self { fixture, listener, rng, mib, _dir: dir })
+    }
+
+    /// Changes 1 % of the disk. Each QEMU can do that once.
+    async fn change(&mut self) -> anyhow::Result<()> {
+        let mut monitor = Monitor::accept(&self.listener).await?;
+        let devices = monitor.execute("query-block", json!({})).await?;
+        let device = devices[0]["qdev"].as_str().context("no device")?;
+        for block in (99..self.mib * 256).step_by(100) {
+            let pattern = self.rng.u8(1..);
+            let line = format!("qemu-io -d {device} \"write -q -P {pattern} {} 4k\"", block * 4096);
+            let arguments = json!({ "command-line": line });
+            ensure!(monitor.execute("human-monitor-command", arguments).await? == "", "no write");
+        }
+        Ok(())
+    }
+
+    /// Returns `field` of the latest backup, in percent of the disk.
+    fn read_figure(&self, field: &str, label: String) -> anyhow::Result<Figure> {
+        let rows = self.fixture.run(&format!("backup catalog --json -o {field}"))?;
+        let rows: Value = serde_json::from_str(&rows)?;
+        let percent = rows[0][field].as_f64().context("no size")? * 100.0 / self.mib as f64;
+        ensure!(percent > 0.5, "the changes are missing");
+        Ok(Figure::without_peer(label, "%", percent).with_budget(Budget::Max(3.0)))
+    }
+
+    fn remove(self) -> anyhow::Result<()> {
+        self.fixture.run("instance remove -f --shutdown-timeout 0 web")?;
+        self.fixture.run("repository remove -f main").map(drop)
+    }
 }
 
 async fn measure_incremental_backup(
     fixture: &GuestCluster,
     mib: u64,
 ) -> anyhow::Result<Vec<Figure>> {
-    let disk = fixture.add_instance("web", &format!("-t file -s {mib}M"))?.context("no disk")?;
-    let mut file = File::options().write(true).open(disk)?;
-    let mut block_data = vec![0; 1 << 20];
-    let mut rng = fastrand::Rng::with_seed(1);
-    for number in 0..mib {
-        rng.fill(&mut block_data);
-        if number == 0 {
-            block_data[..IMAGE.len()].copy_from_slice(IMAGE);
-        }
-        file.write_all(&block_data)?;
-    }
-    let path = fixture.0.dir().join("monitor");
-    let listener = UnixListener::bind(&path)?;
-    let extra = format!("kvm_extra=-qmp unix:{}", path.display());
-    fixture.0.run_gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
-    fixture.run("instance startup web")?;
-    let mut monitor = Monitor::accept(&listener).await?;
-    add_repository(fixture, fixture.0.dir())?;
+    let mut guest = BackedUpGuest::start(fixture, "file", mib)?;
+    guest.change().await?;
     fixture.run("backup create web")?;
-    monitor.send("query-block", json!({})).await?;
-    let devices = monitor.wait_for(|message| message["return"].is_array()).await?;
-    let device = devices["return"][0]["qdev"].as_str().context("no device")?;
-    for block in (99..mib * 256).step_by(100) {
-        let line =
-            format!("qemu-io -d {device} \"write -q -P {} {} 4k\"", rng.u8(1..), block * 4096);
-        monitor.send("human-monitor-command", json!({ "command-line": line })).await?;
-        ensure!(
-            monitor.wait_for(|message| message["event"].is_null()).await?["return"] == "",
-            "no write"
-        );
-    }
-    fixture.run("backup create web")?;
-    let rows: Value = serde_json::from_str(&fixture.run("backup catalog --json -o read,sent")?)?;
-    let figure = |field| {
-        let percent = rows[0][field].as_f64().context("no size")? * 100.0 / mib as f64;
-        ensure!(percent > 0.5, "the changes are missing");
-        let what = format!("{field} after 1 % of {mib} MiB has changed");
-        Ok(Figure::without_peer(what, "%", percent).with_budget(Budget::Max(3.0)))
-    };
-    ["read", "sent"].into_iter().map(figure).collect()
+    let figure =
+        |field| guest.read_figure(field, format!("{field} after 1 % of {mib} MiB has changed"));
+    let figures = ["read", "sent"].into_iter().map(figure).collect();
+    guest.remove()?;
+    figures
 }
 
-/// Needs 41 GiB of free space, or 3 GiB with `--quick`.
+async fn measure_after_moves(fixture: &GuestCluster, mib: u64) -> anyhow::Result<Vec<Figure>> {
+    let target = format!("-f -n {}", fixture.0.name(1));
+    let mut figures = Vec::new();
+    for (event, template, command) in [
+        ("a stop", "file", "shutdown --timeout 0".to_owned()),
+        ("a migration", "sharedfile", format!("migrate {target}")),
+        ("a move", "file", format!("move --shutdown-timeout 0 {target}")),
+        ("a live move", "file", format!("move --live {target}")),
+    ] {
+        let mut guest = BackedUpGuest::start(fixture, template, mib)?;
+        guest.change().await?;
+        fixture.run(&format!("instance {command} web"))?;
+        fixture.run("backup create web")?;
+        let label = format!("read after 1 % of {mib} MiB has changed, and {event}");
+        figures.push(guest.read_figure("read", label)?);
+        guest.remove()?;
+    }
+    Ok(figures)
+}
+
+/// Needs 41 GiB of free space, or 6 GiB with `--quick`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let fixture = GuestCluster(VoterCluster::start(1).await?);
+        let mut fixture = GuestCluster(VoterCluster::start(1).await?);
         let mut figures = measure_first_backup(&fixture, options.passes(3))?;
-        figures.extend(
-            measure_incremental_backup(&fixture, if options.quick { 512 } else { 20 << 10 })
-                .await?,
-        );
+        let [large_mib, moved_mib] = if options.quick { [512; 2] } else { [20 << 10, MOVED_MIB] };
+        figures.extend(measure_incremental_backup(&fixture, large_mib).await?);
+        fixture.0.add_member().await?;
+        figures.extend(measure_after_moves(&fixture, moved_mib).await?);
         Ok(figures)
     })
 }

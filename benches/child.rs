@@ -5,12 +5,13 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 
-use crate::{bare_voters, idle_actor, quinn_peer, remote_ask, udp_peer};
+use crate::{bare_voters, distant_copy, idle_actor, quinn_peer, remote_ask, udp_peer};
 
 /// Runs the peer that `args`, the arguments after `serve`, select. Returns when stdin is closed.
 ///
@@ -18,6 +19,7 @@ use crate::{bare_voters, idle_actor, quinn_peer, remote_ask, udp_peer};
 /// If the arguments are unknown or the peer fails.
 pub fn serve(args: &[String]) -> anyhow::Result<()> {
     match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["delay", ms] => distant_copy::delay_packets(Duration::from_millis(ms.parse()?)),
         ["udp"] => udp_peer::serve(),
         ["quinn", dir] => quinn_peer::serve(Path::new(dir)),
         ["follower", path, record_bytes] => {
@@ -107,7 +109,7 @@ impl Drop for PeerProcess {
 pub(crate) fn cpu_us(pid: u32) -> anyhow::Result<f64> {
     let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.try_into()?));
     let used = clock.and_then(|clock| clock.now()).with_context(|| format!("process {pid}"))?;
-    Ok(std::time::Duration::from(used).as_secs_f64() * 1e6)
+    Ok(Duration::from(used).as_secs_f64() * 1e6)
 }
 
 /// Anonymous resident memory of a process, which excludes the pages of its binary.
@@ -121,4 +123,17 @@ pub(crate) fn resident_kib(pid: u32) -> anyhow::Result<u64> {
 pub(crate) fn children_cpu_us() -> anyhow::Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN).context("getrusage")?;
     Ok((usage.user_time().num_microseconds() + usage.system_time().num_microseconds()) as f64)
+}
+
+/// The time that all cores of the machine have been busy since it booted.
+pub(crate) fn busy_cpu_us() -> anyhow::Result<f64> {
+    // The kernel counts in hundredths of a second.
+    const TICK_US: f64 = 10_000.0;
+    let text = crate::harness::read(Path::new("/proc/stat"))?;
+    let ticks = text.split_whitespace().skip(1).take(7).map(str::parse);
+    let ticks: Vec<f64> = ticks.collect::<Result<_, _>>()?;
+    let [user, nice, system, _idle, _io_wait, interrupts, soft_interrupts] = ticks[..] else {
+        bail!("/proc/stat is too short");
+    };
+    Ok((user + nice + system + interrupts + soft_interrupts) * TICK_US)
 }

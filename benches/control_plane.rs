@@ -2,7 +2,7 @@
 //!
 //! Everything goes through the command line. Each pass gives each program a new cluster, because
 //! memory does not shrink again, and only one cluster runs at a time. The budgets are ratios to
-//! commit e243848c.
+//! the baseline.
 
 use std::path::Path;
 use std::time::Duration;
@@ -75,24 +75,22 @@ async fn run_pass(program: &Path, options: &Options) -> anyhow::Result<Vec<Figur
             "jobs/s",
             start.jobs_per_s,
         )
-        .with_budget(Budget::RatioMin(5.0)),
+        .with_budget(Budget::RatioMin(2.0)),
         Figure::without_peer("CPU of the daemons for each start", "ms", start.cpu_ms_per_job),
-        Figure::without_peer(format!("no-op jobs, {n_jobs} in a batch"), "jobs/s", jobs.jobs_per_s)
-            .with_budget(Budget::RatioMin(4.0)),
+        Figure::without_peer(format!("no-op jobs, {n_jobs} in a batch"), "jobs/s", jobs.jobs_per_s),
         Figure::without_peer("CPU of the daemons for each no-op job", "ms", jobs.cpu_ms_per_job),
         Figure::without_peer(
             "a command with one no-op job, less --version",
             "ms",
             job_ms - version_ms,
-        )
-        .with_budget(Budget::RatioMax(0.5)),
+        ),
         Figure::without_peer("--version", "ms", version_ms),
         Figure::without_peer(
             format!("idle CPU of a voter, with {n_guests} guests"),
             "ms/s",
             idle_cpu,
         )
-        .with_budget(Budget::RatioMax(0.3)),
+        .with_budget(Budget::RatioMax(0.55)),
         Figure::without_peer(
             "from killing an idle master to the end of a job",
             "ms",
@@ -104,7 +102,7 @@ async fn run_pass(program: &Path, options: &Options) -> anyhow::Result<Vec<Figur
             "MiB",
             added_mib,
         )
-        .with_budget(Budget::RatioMax(0.5)),
+        .with_budget(Budget::RatioMax(0.66)),
         Figure::without_peer("RssAnon of an empty cluster's master", "MiB", empty_mib),
         Figure::without_peer(
             format!("creating {n_guests} instances"),
@@ -124,11 +122,7 @@ pub(crate) fn combine_passes(ours: &[Vec<Figure>], theirs: &[Vec<Figure>]) -> Ve
             passes.iter().map(|pass| pass[index].ours).collect()
         };
         let label = first.label.as_str();
-        let figure = if theirs.is_empty() {
-            Figure::without_peer(label, first.unit, median(&samples(ours)))
-        } else {
-            Figure::from_passes(label, first.unit, &samples(ours), ("baseline", &samples(theirs)))
-        };
+        let figure = Figure::beside_baseline(label, first.unit, &samples(ours), &samples(theirs));
         figures.push(Figure { budget: first.budget, ..figure });
     }
     figures

@@ -115,6 +115,20 @@ impl Figure {
         }
     }
 
+    /// Compares with the baseline program. `theirs` is empty if there is none.
+    pub(crate) fn beside_baseline(
+        label: impl Into<String>,
+        unit: &'static str,
+        ours: &[f64],
+        theirs: &[f64],
+    ) -> Self {
+        if theirs.is_empty() {
+            Self::without_peer(label, unit, median(ours))
+        } else {
+            Self::from_passes(label, unit, ours, ("baseline", theirs))
+        }
+    }
+
     pub(crate) fn with_budget(self, budget: Budget) -> Self {
         Self { budget: Some(budget), ..self }
     }

@@ -15,7 +15,9 @@ mod config_write;
 mod control_plane;
 mod daemon_fixture;
 mod disk_copy;
+mod distant_copy;
 mod earlier;
+mod evacuation;
 mod fair_queue;
 mod firewall;
 mod fsync_floor;
@@ -79,12 +81,14 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "scale", run: scale::run },
     Benchmark { name: "growth", run: growth::run },
     Benchmark { name: "disk_copy", run: disk_copy::run },
+    Benchmark { name: "distant_copy", run: distant_copy::run },
     Benchmark { name: "clone", run: clone::run },
     Benchmark { name: "firewall", run: firewall::run },
     Benchmark { name: "private_network", run: private_network::run },
     Benchmark { name: "guests", run: guests::run },
     Benchmark { name: "launch", run: launch::run },
     Benchmark { name: "migration", run: migration::run },
+    Benchmark { name: "evacuation", run: evacuation::run },
     Benchmark { name: "start_stop", run: start_stop::run },
     Benchmark { name: "backups", run: backups::run },
     Benchmark { name: "from_image", run: guests::run_from_image },

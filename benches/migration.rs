@@ -12,12 +12,13 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use gantry_model::config::StreamCount;
 use serde_json::json;
 use tokio::net::UnixListener;
 use tokio::time::Instant;
 
 use crate::child::{command, cpu_us, resident_kib};
-use crate::daemon_fixture::{block_on, find_free_address, gantry_binary};
+use crate::daemon_fixture::{block_on, find_free_address};
 use crate::disk_copy::run_shell;
 use crate::guests::{GuestCluster, Monitor, PlainQemu, QEMU};
 use crate::harness::{Budget, Figure, Options};
@@ -26,6 +27,8 @@ use crate::voters_fixture::VoterCluster;
 const OPENSSL: &str = "/usr/bin/openssl";
 const INSTANCE: &str = "web";
 const MONITOR_SOCKET: &str = "monitor";
+
+const N_CHANNELS: u8 = StreamCount::DEFAULT.get();
 
 const RANDOM_MIB: u64 = 2048;
 const QUICK_RANDOM_MIB: u64 = 64;
@@ -56,6 +59,8 @@ struct Cost {
 #[derive(Clone, Copy)]
 enum Channel {
     Tls,
+    /// TLS with as many `multifd` channels as Gantry has.
+    Multifd,
     UnixSocket,
 }
 
@@ -72,39 +77,77 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     }
     block_on(async {
         let random_mib = if options.quick { QUICK_RANDOM_MIB } else { RANDOM_MIB };
-        let cluster = GuestCluster(VoterCluster::start(3).await?);
-        run_shell(CREDENTIALS_SCRIPT, cluster.0.dir(), &[])?;
-        let listener = UnixListener::bind(cluster.0.dir().join(MONITOR_SOCKET))?;
-        let fixture = Fixture { cluster, listener, random_mib };
-
+        let fixture = Fixture::new(VoterCluster::start(3).await?, random_mib)?;
         let mut guest = fixture.start_instance().await?;
-        let mut ours = Vec::new();
-        let mut theirs = Vec::new();
-        let mut bounds = Vec::new();
-        for number in 0..options.passes(5) {
-            ours.push(fixture.migrate_instance(&mut guest, (number + 1) % 2).await?);
-            theirs.push(fixture.migrate_plain_qemu(Channel::Tls).await?);
-            bounds.push(fixture.migrate_plain_qemu(Channel::UnixSocket).await?);
+        let mut baseline = None;
+        if let Some(cluster) = VoterCluster::start_baseline(3).await? {
+            let fixture = Fixture::new(cluster, random_mib)?;
+            baseline = Some((fixture.start_instance().await?, fixture));
         }
-
-        let compare = |label: String, costs: &[Cost], seconds: fn(&Cost) -> f64| {
-            let rates = |costs: &[Cost]| -> Vec<f64> {
-                costs.iter().map(|cost| random_mib as f64 / seconds(cost)).collect()
-            };
-            Figure::from_passes(label, "MiB", &rates(costs), ("QEMU with TLS", &rates(&theirs)))
-        };
-        let label = |per: &str| format!("{random_mib} MiB of random memory, per {per}");
-        let bound_label = "lower bound: one Unix socket without encryption, per CPU second";
-        Ok(vec![
-            compare(label("CPU second"), &ours, |cost| cost.cpu_s)
-                .with_budget(Budget::RatioMin(1.0)),
-            compare(label("second"), &ours, |cost| cost.wall_s),
-            compare(bound_label.to_owned(), &bounds, |cost| cost.cpu_s),
-        ])
+        let mut passes = Passes::default();
+        for number in 0..options.passes(5) {
+            let node = (number + 1) % 2;
+            passes.ours.push(fixture.migrate_instance(&mut guest, node).await?);
+            if let Some((guest, fixture)) = &mut baseline {
+                passes.baseline.push(fixture.migrate_instance(guest, node).await?);
+            }
+            passes.tls.push(fixture.migrate_plain_qemu(Channel::Tls).await?);
+            passes.multifd.push(fixture.migrate_plain_qemu(Channel::Multifd).await?);
+            passes.unix_socket.push(fixture.migrate_plain_qemu(Channel::UnixSocket).await?);
+        }
+        Ok(passes.to_figures(random_mib))
     })
 }
 
+/// The costs of each way to migrate, in each pass.
+#[derive(Default)]
+struct Passes {
+    ours: Vec<Cost>,
+    baseline: Vec<Cost>,
+    tls: Vec<Cost>,
+    multifd: Vec<Cost>,
+    unix_socket: Vec<Cost>,
+}
+
+impl Passes {
+    fn to_figures(&self, mib: u64) -> Vec<Figure> {
+        let rates = |costs: &[Cost], seconds: fn(&Cost) -> f64| -> Vec<f64> {
+            costs.iter().map(|cost| mib as f64 / seconds(cost)).collect()
+        };
+        let per_cpu = |costs: &[Cost]| rates(costs, |cost| cost.cpu_s);
+        let per_second = |costs: &[Cost]| rates(costs, |cost| cost.wall_s);
+        let cpu_label = format!("{mib} MiB of random memory, per CPU second");
+        let wall_label = format!("{mib} MiB of random memory, per second");
+        let bound_label = "lower bound: one Unix socket without encryption, per CPU second";
+        let tls_per_cpu = ("QEMU with TLS", &per_cpu(&self.tls)[..]);
+        let tls_per_second = ("QEMU with TLS", &per_second(&self.tls)[..]);
+        let multifd = ("QEMU with TLS and multifd", &per_second(&self.multifd)[..]);
+        vec![
+            Figure::beside_baseline(
+                &cpu_label,
+                "MiB",
+                &per_cpu(&self.ours),
+                &per_cpu(&self.baseline),
+            )
+            .with_budget(Budget::RatioMin(1.8)),
+            Figure::from_passes(&cpu_label, "MiB", &per_cpu(&self.ours), tls_per_cpu)
+                .with_budget(Budget::RatioMin(1.0)),
+            Figure::from_passes(&wall_label, "MiB", &per_second(&self.ours), tls_per_second)
+                .with_budget(Budget::RatioMin(1.5)),
+            Figure::from_passes(&wall_label, "MiB", &per_second(&self.ours), multifd)
+                .with_budget(Budget::RatioMin(1.0)),
+            Figure::from_passes(bound_label, "MiB", &per_cpu(&self.unix_socket), tls_per_cpu),
+        ]
+    }
+}
+
 impl Fixture {
+    fn new(cluster: VoterCluster, random_mib: u64) -> anyhow::Result<Self> {
+        run_shell(CREDENTIALS_SCRIPT, cluster.dir(), &[])?;
+        let listener = UnixListener::bind(cluster.dir().join(MONITOR_SOCKET))?;
+        Ok(Self { cluster: GuestCluster(cluster), listener, random_mib })
+    }
+
     fn guest_mib(&self) -> u64 {
         self.random_mib + 2 * MARGIN_MIB
     }
@@ -130,9 +173,9 @@ impl Fixture {
     /// Migrates Gantry's guest to member `node`, and replaces `guest` with the target's monitor.
     async fn migrate_instance(&self, guest: &mut Monitor, node: usize) -> anyhow::Result<Cost> {
         let cluster = &self.cluster.0;
-        let mut migrate = command(&gantry_binary()?);
-        migrate.args(["instance", "migrate", "-f", "-n", cluster.name(node), INSTANCE]);
-        migrate.arg("--state-dir").arg(cluster.state_dir(0)).stdout(Stdio::null());
+        let args = ["instance", "migrate", "-f", "-n", cluster.name(node), INSTANCE];
+        let mut migrate = cluster.gantry_command(0, &args);
+        migrate.stdout(Stdio::null());
 
         let source_pid = guest.pid()?;
         let before_us = cluster.cpu_us()? + cpu_us(source_pid)?;
@@ -159,7 +202,7 @@ impl Fixture {
         let mut target = Monitor::accept(&self.listener).await?;
         let socket_dir = tempfile::tempdir_in(self.cluster.0.dir())?;
         let (credentials, uri) = match channel {
-            Channel::Tls => ("tls", format!("tcp:{}", find_free_address()?)),
+            Channel::Tls | Channel::Multifd => ("tls", format!("tcp:{}", find_free_address()?)),
             Channel::UnixSocket => ("", format!("unix:{}/socket", socket_dir.path().display())),
         };
         // By default, QEMU limits the bandwidth, and Gantry does not.
@@ -167,7 +210,12 @@ impl Fixture {
             "tls-creds": credentials,
             "tls-hostname": "localhost",
             "max-bandwidth": 1_u64 << 40,
+            "multifd-channels": N_CHANNELS,
         });
+        if matches!(channel, Channel::Multifd) {
+            source.enable_migration_capabilities(&["multifd"]).await?;
+            target.enable_migration_capabilities(&["multifd"]).await?;
+        }
         source.execute("migrate-set-parameters", parameters.clone()).await?;
         target.execute("migrate-set-parameters", parameters).await?;
         let address = json!({ "uri": uri });

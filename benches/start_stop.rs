@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::daemon_fixture::{
     baseline_binary, block_on, gantry_binary, instance_name, shutdown_op, startup_op,
 };
-use crate::harness::{Budget, Figure, Options, median};
+use crate::harness::{Budget, Figure, Options};
 use crate::timed_jobs::time_one_job_ms;
 use crate::voters_fixture::VoterCluster;
 
@@ -43,7 +43,7 @@ fn run_line(cluster: &VoterCluster, line: &str) -> anyhow::Result<String> {
 
 /// Starts a cluster of one node with stopped instances.
 async fn start_cluster(binary: PathBuf, n_instances: usize) -> anyhow::Result<VoterCluster> {
-    let cluster = VoterCluster::start_single(binary).await?;
+    let cluster = VoterCluster::start_program(binary, 1).await?;
     let add = "instance add -t file -s 1M -H fake -B memory=16 -o noop --no-install --no-start";
     for number in 0..n_instances {
         let node = cluster.name(0);
@@ -78,10 +78,7 @@ async fn measure_rate(options: &Options) -> anyhow::Result<Figure> {
         }
     }
     let label = format!("start and stop of {n_instances} guests");
-    if baseline.is_none() {
-        return Ok(Figure::without_peer(label, "jobs/s", median(&ours)));
-    }
-    let figure = Figure::from_passes(label, "jobs/s", &ours, ("baseline", &theirs));
+    let figure = Figure::beside_baseline(label, "jobs/s", &ours, &theirs);
     Ok(figure.with_budget(Budget::RatioMin(RATE_RATIO_MIN)))
 }
 

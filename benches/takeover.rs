@@ -103,7 +103,7 @@ async fn run_pass(
     disruption: Disruption,
 ) -> anyhow::Result<PassResult> {
     let first_client = cluster.connect_to(0).await?;
-    cluster.wait_for_voters(&first_client).await?;
+    cluster.wait_for_voters().await?;
     let old_master = cluster.find_master(&first_client).await?;
     let entry_node = cluster.next_member(old_master);
     let successor = cluster.next_member(cluster.next_member(old_master));

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::child::command;
-use crate::daemon_fixture::{create_bench_dir, find_free_address, gantry_binary};
+use crate::daemon_fixture::{baseline_binary, create_bench_dir, find_free_address, gantry_binary};
 use crate::harness::read;
 
 /// Time for a daemon to start, or for all members to become voters, even on a slow disk.
@@ -39,22 +39,24 @@ pub(crate) struct VoterCluster {
 impl VoterCluster {
     /// Starts a cluster of `n` voters.
     pub(crate) async fn start(n: usize) -> anyhow::Result<Self> {
-        let cluster = Self::start_daemons(gantry_binary()?, n).await?;
-        let client = cluster.connect_to(0).await?;
-        cluster.wait_for_voters(&client).await?;
-        Ok(cluster)
+        Self::start_program(gantry_binary()?, n).await
     }
 
-    /// Starts a cluster of one node that runs `binary`.
-    pub(crate) async fn start_single(binary: PathBuf) -> anyhow::Result<Self> {
-        Self::start_daemons(binary, 1).await
+    /// Starts a cluster of `n` voters that run the baseline program, if there is one.
+    pub(crate) async fn start_baseline(n: usize) -> anyhow::Result<Option<Self>> {
+        match baseline_binary() {
+            Some(binary) => Self::start_program(binary, n).await.map(Some),
+            None => Ok(None),
+        }
     }
 
-    async fn start_daemons(binary: PathBuf, n: usize) -> anyhow::Result<Self> {
+    /// Starts a cluster of `n` voters that run `binary`.
+    pub(crate) async fn start_program(binary: PathBuf, n: usize) -> anyhow::Result<Self> {
         let mut cluster = Self { members: Vec::new(), binary, dir: create_bench_dir()? };
         for _ in 0..n {
             cluster.add_member().await?;
         }
+        cluster.wait_for_voters().await?;
         Ok(cluster)
     }
 
@@ -91,9 +93,15 @@ impl VoterCluster {
         )
     }
 
+    /// Prepares a command on a member.
+    pub(crate) fn gantry_command(&self, number: usize, args: &[&str]) -> Command {
+        let mut gantry = command(&self.binary);
+        gantry.args(args).arg("--state-dir").arg(&self.members[number].state);
+        gantry
+    }
+
     pub(crate) fn run_gantry(&self, number: usize, args: &[&str]) -> anyhow::Result<String> {
-        let state = &self.members[number].state;
-        let output = command(&self.binary).args(args).arg("--state-dir").arg(state).output()?;
+        let output = self.gantry_command(number, args).output()?;
         if !output.status.success() {
             let stdout = String::from_utf8_lossy(&output.stdout);
             bail!("gantry {args:?} failed: {stdout}{}", String::from_utf8_lossy(&output.stderr));
@@ -195,15 +203,26 @@ impl VoterCluster {
     }
 
     /// Waits until all members are voters.
-    pub(crate) async fn wait_for_voters(&self, client: &Client) -> anyhow::Result<()> {
+    pub(crate) async fn wait_for_voters(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
-        while client.query_cluster().await?.raft_members.voters.len() != self.members.len() {
+        let count = |info: Value| info["raft_members"]["voters"].as_array().map(Vec::len);
+        while count(self.query_info()?) != Some(self.members.len()) {
             if Instant::now() > deadline {
                 bail!("not all members vote");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Asks through the command line, because an earlier program may not understand our client.
+    fn query_info(&self) -> anyhow::Result<Value> {
+        Ok(serde_json::from_str(&self.run_gantry(0, &["cluster", "info", "--json"])?)?)
+    }
+
+    /// The master's term, which grows with every election.
+    pub(crate) fn query_term(&self) -> anyhow::Result<f64> {
+        self.query_info()?["term"].as_f64().context("the master has no term")
     }
 
     /// Sends a signal to the daemon of a member.

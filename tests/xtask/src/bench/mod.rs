@@ -12,8 +12,8 @@ use clap::Parser;
 use crate::build::BUILD_BENCHMARKS;
 use crate::process::{command, command_line, run, run_line, target_dir};
 
-/// The targets of the benchmark `control_plane` are ratios to this commit.
-const BASELINE_COMMIT: &str = "e243848c";
+/// Some targets are ratios to this commit, the last one whose bulk data travelled on QUIC.
+const BASELINE_COMMIT: &str = "7c87104b6";
 const BASELINE_VARIABLE: &str = "GANTRY_BENCH_BASELINE";
 
 pub(crate) fn run_benchmarks(arguments: &[String]) -> Result<()> {
