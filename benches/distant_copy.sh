@@ -45,7 +45,7 @@ start_daemon() {
   wait_for on_node "$1" cluster getmaster
 }
 
-query_term() { on_node 1 cluster info --json | grep -o '"term": *[0-9]*' | grep -om 1 '[0-9]*$'; }
+query_term() { on_node 1 cluster info --json | grep -o '"master_term": *[0-9]*' | tr -dc 0-9; }
 
 {
   add_link

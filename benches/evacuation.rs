@@ -23,6 +23,7 @@ struct Fixture {
 impl Fixture {
     fn start(cluster: VoterCluster, n_guests: usize) -> anyhow::Result<Self> {
         let cluster = GuestCluster(cluster);
+        cluster.run("cluster modify --ipolicy-vcpu-ratio 100")?;
         let names: Vec<_> = (0..n_guests).map(|number| format!("web{number}.bench")).collect();
         for name in &names {
             let disk = cluster.add_instance(name, "-t sharedfile -s 1")?.context("no disk")?;

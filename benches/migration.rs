@@ -86,10 +86,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         }
         let mut passes = Passes::default();
         for number in 0..options.passes(5) {
-            let node = (number + 1) % 2;
-            passes.ours.push(fixture.migrate_instance(&mut guest, node).await?);
+            fixture.set_streams(N_CHANNELS)?;
+            passes.ours.push(fixture.migrate_instance(&mut guest, 1).await?);
+            fixture.set_streams(1)?;
+            passes.one_stream.push(fixture.migrate_instance(&mut guest, 0).await?);
             if let Some((guest, fixture)) = &mut baseline {
-                passes.baseline.push(fixture.migrate_instance(guest, node).await?);
+                passes.baseline.push(fixture.migrate_instance(guest, (number + 1) % 2).await?);
             }
             passes.tls.push(fixture.migrate_plain_qemu(Channel::Tls).await?);
             passes.multifd.push(fixture.migrate_plain_qemu(Channel::Multifd).await?);
@@ -103,6 +105,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 #[derive(Default)]
 struct Passes {
     ours: Vec<Cost>,
+    one_stream: Vec<Cost>,
     baseline: Vec<Cost>,
     tls: Vec<Cost>,
     multifd: Vec<Cost>,
@@ -136,6 +139,18 @@ impl Passes {
                 .with_budget(Budget::RatioMin(1.5)),
             Figure::from_passes(&wall_label, "MiB", &per_second(&self.ours), multifd)
                 .with_budget(Budget::RatioMin(1.0)),
+            Figure::beside_baseline(
+                "with one stream, per CPU second",
+                "MiB",
+                &per_cpu(&self.one_stream),
+                &per_cpu(&self.baseline),
+            ),
+            Figure::from_passes(
+                "with one stream, per second",
+                "MiB",
+                &per_second(&self.one_stream),
+                multifd,
+            ),
             Figure::from_passes(bound_label, "MiB", &per_cpu(&self.unix_socket), tls_per_cpu),
         ]
     }
@@ -146,6 +161,12 @@ impl Fixture {
         run_shell(CREDENTIALS_SCRIPT, cluster.dir(), &[])?;
         let listener = UnixListener::bind(cluster.dir().join(MONITOR_SOCKET))?;
         Ok(Self { cluster: GuestCluster(cluster), listener, random_mib })
+    }
+
+    fn set_streams(&self, count: u8) -> anyhow::Result<()> {
+        self.cluster
+            .run(&format!("cluster modify --node-parameters transfer_streams={count}"))
+            .map(drop)
     }
 
     fn guest_mib(&self) -> u64 {

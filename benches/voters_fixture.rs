@@ -222,7 +222,7 @@ impl VoterCluster {
 
     /// The master's term, which grows with every election.
     pub(crate) fn query_term(&self) -> anyhow::Result<f64> {
-        self.query_info()?["term"].as_f64().context("the master has no term")
+        self.query_info()?["master_term"].as_f64().context("the master has no term")
     }
 
     /// Sends a signal to the daemon of a member.
