@@ -28,6 +28,7 @@ const MOVED_MIB: u64 = 1024;
 /// The speed of work on [`FIRST_MIB`], counting the daemon and the programs that it waits for.
 struct Speed {
     mib_per_cpu_second: f64,
+    mib_per_second: f64,
     /// How many cores were busy on average.
     n_cores: f64,
 }
@@ -40,7 +41,11 @@ fn measure_speed(
     let (wall_us, result) = time_us(work);
     result?;
     let cpu_us = fixture.0.cpu_us()? + children_cpu_us()? - before_us;
-    Ok(Speed { mib_per_cpu_second: FIRST_MIB as f64 * 1e6 / cpu_us, n_cores: cpu_us / wall_us })
+    Ok(Speed {
+        mib_per_cpu_second: FIRST_MIB as f64 * 1e6 / cpu_us,
+        mib_per_second: FIRST_MIB as f64 * 1e6 / wall_us,
+        n_cores: cpu_us / wall_us,
+    })
 }
 
 fn mib_per_cpu_second(
@@ -50,8 +55,9 @@ fn mib_per_cpu_second(
     Ok(measure_speed(fixture, work)?.mib_per_cpu_second)
 }
 
-/// Restores the first backup with Gantry and with borg. Both flush what they have written.
-fn measure_restores(fixture: &GuestCluster, dir: &Path) -> anyhow::Result<[Speed; 2]> {
+/// Restores the first backup with Gantry and with borg, and copies `disk` with `dd`. All flush what
+/// they have written.
+fn measure_restores(fixture: &GuestCluster, dir: &Path, disk: &Path) -> anyhow::Result<[Speed; 3]> {
     let restore = "backup restore -t file --no-start --ignore-ipolicy --from web copy";
     let ours = measure_speed(fixture, || fixture.run(restore).map(drop))?;
     fixture.run("instance remove -f copy")?;
@@ -59,19 +65,24 @@ fn measure_restores(fixture: &GuestCluster, dir: &Path) -> anyhow::Result<[Speed
         run_tool(dir, "borg", "extract borg::first")?;
         run_tool(dir, "sync", "--file-system .")
     })?;
-    Ok([ours, borg])
+    let copy = format!("if={} of=copy bs=1M oflag=direct conv=fsync", disk.display());
+    Ok([ours, borg, measure_speed(fixture, || run_tool(dir, "dd", &copy))?])
 }
 
-fn restore_figures(passes: &[[Speed; 2]]) -> [Figure; 2] {
-    let figure = |label, unit, value: fn(&Speed) -> f64| {
-        let [ours, borg]: [Vec<f64>; 2] =
-            [0, 1].map(|side| passes.iter().map(|pass| value(&pass[side])).collect());
-        Figure::from_passes(label, unit, &ours, ("borg", &borg))
+fn restore_figures(passes: &[[Speed; 3]]) -> [Figure; 3] {
+    let figure = |label, unit, (peer, side): (_, usize), value: fn(&Speed) -> f64| {
+        let [ours, theirs]: [Vec<f64>; 2] =
+            [0, side].map(|side| passes.iter().map(|pass| value(&pass[side])).collect());
+        Figure::from_passes(label, unit, &ours, (peer, &theirs))
     };
     [
-        figure("restore", "MiB per CPU s", |speed| speed.mib_per_cpu_second)
+        figure("restore", "MiB per CPU s", ("borg", 1), |speed| speed.mib_per_cpu_second)
             .with_budget(Budget::RatioMin(1.5)),
-        figure("restore, in use", "cores", |speed| speed.n_cores).with_budget(Budget::Min(1.5)),
+        figure("restore, in use", "cores", ("borg", 1), |speed| speed.n_cores)
+            .with_budget(Budget::Min(1.5)),
+        figure("restore, beside the speed of the disk", "MiB/s", ("dd", 2), |speed| {
+            speed.mib_per_second
+        }),
     ]
 }
 
@@ -132,18 +143,18 @@ fn measure_first_backup(fixture: &GuestCluster, n_passes: usize) -> anyhow::Resu
         let temp_dir = tempfile::tempdir_in(fixture.0.dir())?;
         let dir = temp_dir.path();
         bounds.push(measure_bare_backup(&disk, dir)?);
-        let disk = disk.display();
+        let path = disk.display();
         add_repository(fixture, dir)?;
         run_tool(dir, "restic", "-r restic init")?;
         run_tool(dir, "borg", "init -e repokey borg")?;
         ours.push(mib_per_cpu_second(fixture, || fixture.run("backup create web").map(drop))?);
         restic.push(mib_per_cpu_second(fixture, || {
-            run_tool(dir, "restic", &format!("-r restic backup {disk}"))
+            run_tool(dir, "restic", &format!("-r restic backup {path}"))
         })?);
         borg.push(mib_per_cpu_second(fixture, || {
-            run_tool(dir, "borg", &format!("create borg::first {disk}"))
+            run_tool(dir, "borg", &format!("create borg::first {path}"))
         })?);
-        restores.push(measure_restores(fixture, dir)?);
+        restores.push(measure_restores(fixture, dir, &disk)?);
         fixture.run("repository remove -f main")?;
     }
     fixture.run("instance remove -f web")?;

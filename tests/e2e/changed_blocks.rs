@@ -153,7 +153,6 @@ impl Guest {
     /// Does something at random. Returns whether the changed blocks must survive it.
     fn act(&mut self) -> bool {
         let choice = self.rng.u8(..8);
-        println!("action {choice}, running: {}", self.is_running);
         match (choice, self.is_running) {
             (0, _) => self.move_stopped(),
             (1, _) => self.restart_daemon(),

@@ -235,7 +235,7 @@ fn no_more_migrations_leave_a_node_at_once_than_it_allows() {
         cluster.client().run_ok(ops::set_node_parameters(&[("parallel_migrations", "2")])).await;
         let jobs = migrate_together(&cluster, 5, 128).await;
         let mut n_open_max = 0;
-        while jobs.iter().any(|job| !cluster.state().jobs[job].status.is_final()) {
+        while jobs.iter().any(|job| !cluster.state().jobs[job].status().is_final()) {
             let state = cluster.state();
             let open =
                 state.instances.values().filter(|instance| instance.open_migration.is_some());

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use gantry_wire::{NodeId, Role};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use rustls::CipherSuite;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -73,7 +74,7 @@ pub(super) struct Tls {
     pub(super) client: Arc<QuicClientConfig>,
     /// Only nodes accept connections.
     pub(super) server: Option<Arc<QuicServerConfig>>,
-    /// The same configurations, for the TCP connections of bulk transfers.
+    /// The configurations for the TCP connections of bulk transfers.
     pub(super) tcp_client: Arc<rustls::ClientConfig>,
     pub(super) tcp_server: Option<Arc<rustls::ServerConfig>>,
     /// The chain that this end presents. Empty for a joiner.
@@ -90,9 +91,14 @@ impl Tls {
             }
             LinkIdentity::Joiner { .. } => (Vec::new(), None),
         };
-        let tcp_client = build_client_config(identity, &provider)?;
+        // The client's order decides. AES-128 needs a quarter less CPU time than AES-256.
+        let mut tcp_provider = CryptoProvider::clone(&provider);
+        tcp_provider
+            .cipher_suites
+            .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let tcp_client = build_client_config(identity, &Arc::new(tcp_provider))?;
         let tcp_server = build_server_config(identity, &provider)?;
-        let client = QuicClientConfig::try_from(Arc::clone(&tcp_client));
+        let client = QuicClientConfig::try_from(build_client_config(identity, &provider)?);
         let server = tcp_server.clone().map(QuicServerConfig::try_from).transpose();
         Ok(Self {
             client: Arc::new(client.map_err(|_| TlsError::CipherSuite)?),
@@ -182,7 +188,6 @@ fn build_server_config(
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-
     Ok(Some(Arc::new(config)))
 }
 
