@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use gantry_model::ids::DiskUuid;
+use gantry_model::params::HvParams;
 use gantry_wire::ErrorChain;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -88,6 +89,11 @@ impl AttachedGuest {
         let record = self.record();
         let disks = record.spec.disks.iter().filter(|disk| disk.firmware.is_none());
         disks.map(|disk| disk.uuid).collect()
+    }
+
+    /// Whether the guest's SCSI commands go straight to its disks, so that no bitmap sees them.
+    fn bypasses_bitmaps(&self) -> bool {
+        matches!(&self.record().spec.hvparams, HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough())
     }
 
     async fn with_records<T: Send + 'static>(
@@ -202,6 +208,9 @@ impl AttachedGuest {
         mut record: ChangeRecord,
         earlier_writes: Option<&str>,
     ) -> Result<(), HvError> {
+        if self.bypasses_bitmaps() {
+            return Ok(());
+        }
         let node = current_disk_node(&self.record(), disk)?;
         for changes in &record.changes {
             let from = earlier_writes.map(|name| DirtyBitmap::new(&node, name));
@@ -248,7 +257,7 @@ impl AttachedGuest {
         request: &CheckpointRequest,
         FleecingDisk { disk, mark, file }: &FleecingDisk,
     ) -> Result<Option<Changes>, HvError> {
-        let Some(mark) = *mark else { return Ok(None) };
+        let Some(mark) = mark.filter(|_| !self.bypasses_bitmaps()) else { return Ok(None) };
         let node = current_disk_node(&self.record(), *disk)?;
         let open = self.open_records(vec![*disk]).await?.pop();
         let mut record = open.map_or_else(|| ChangeRecord::new(mark, None), |(_, record)| record);
