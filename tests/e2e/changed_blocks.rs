@@ -253,6 +253,20 @@ fn any_other_writer_leads_to_a_full_read() {
 
 #[test]
 #[ignore = "needs QEMU"]
+fn a_start_without_the_master_leads_to_a_full_read() {
+    let mut guest = Guest::start("sharedfile", 6);
+    guest.stop();
+    assert_eq!(guest.back_up(), Read::Changes);
+    let local = |line: &str| guest.cluster.gantry_on(2, &line.split(' ').collect::<Vec<_>>());
+    local("local start --force --yes-do-it web1.t").success();
+    local("local stop --force --timeout 0 web1.t").success();
+    eventually("the master has heard of it", || {
+        guest.back_up_and_compare().contains("changed blocks were unknown").then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs QEMU"]
 fn a_sample_reveals_a_writer_beside_the_running_guest() {
     let mut guest = Guest::start("file", 5);
     guest.write_from_outside(DATA_START, 4096);

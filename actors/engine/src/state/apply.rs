@@ -73,6 +73,10 @@ impl ClusterState {
                 .check_term(*term)
                 .and_then(|()| self.record_transitions(seen, entry.at, out))
                 .map(|()| Applied::Done),
+            Command::ForgetWriters { term, instances } => self.check_term(*term).map(|()| {
+                self.forget_writers(instances);
+                Applied::Done
+            }),
             #[cfg(feature = "next-version")]
             Command::NextVersionTest { term, value } => self.check_term(*term).map(|()| {
                 self.next_version_value = *value;

@@ -6,6 +6,7 @@ use gantry_model::config::trust::SealedSecret;
 use gantry_model::config::{Cluster, Node, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
+use gantry_model::ids::InstanceUuid;
 use gantry_model::ids::{JobAttempt, JobId, MasterTerm, NodeUuid};
 use gantry_model::jobs::LogKind;
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -86,6 +87,8 @@ pub enum Command {
         /// Observations that change nothing when they are applied are ignored.
         seen: Vec<GuestObservation>,
     },
+    /// Makes the next backups of these instances read their disks in full.
+    ForgetWriters { term: MasterTerm, instances: Vec<InstanceUuid> },
     /// A command that only the next version knows, for testing upgrades.
     #[cfg(feature = "next-version")]
     #[cfg_attr(feature = "schema", schemars(skip))]

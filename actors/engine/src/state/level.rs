@@ -76,6 +76,7 @@ impl Command {
             Self::Config { .. } => "a change of the configuration",
             Self::Archive { .. } => "archiving jobs",
             Self::Transitions { .. } => "recording guest state changes",
+            Self::ForgetWriters { .. } => "forgetting changed blocks",
             Self::Cancel { .. } => "canceling a job",
             Self::Acknowledge { .. } => "acknowledging jobs",
             Self::Expire { .. } => "expiring unacknowledged jobs",

@@ -88,6 +88,8 @@ impl ClusterState {
         self.release_reserved_addresses();
         self.mark_instances_unstopped();
         self.forget_fencing_records();
+        // The lost part of the log may have written to any disk.
+        self.write_logs.clear();
         for member in self.nodes.clone().values() {
             let is_survivor = member.uuid == node;
             let role = match (is_survivor, member.role()) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_engine::state::Command;
 use gantry_link::PeerEvent;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -110,10 +111,22 @@ impl Handler<ReportLocal> for ClusterActor {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
+        let actions = self.observed.local_overrides(node).iter();
+        let missed = actions.filter(|action| state.misses_local_start(action));
+        let instances: Vec<_> = missed.map(|action| action.instance).collect();
         let is_primary_node =
             |id| state.instances.get(&id).is_some_and(|instance| instance.primary == node);
         let left = known.into_iter().filter(|(instance, _)| !is_primary_node(*instance)).collect();
-        reply.send(Ok(LocalReportAck { term: self.context.term, left }));
+        let term = self.context.term;
+        let ack = LocalReportAck { term, left };
+        if instances.is_empty() {
+            return reply.send(Ok(ack));
+        }
+        // The node repeats its report until this is in the log.
+        let context = self.context.clone();
+        let forget =
+            async move { context.commit(Command::ForgetWriters { term, instances }).await };
+        ctx.spawn_then(forget, move |_, committed, _| reply.send(committed.map(|_| ack)));
     }
 }
 

@@ -8,9 +8,13 @@ use gantry_model::config::change_tracking::{DiskWriters, GuestRuns, WriteLog, Wr
 use gantry_model::config::{GuestSpec, Instance, Volume};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::messages::{LocalAction, LocalActionKind};
 use gantry_model::rpc::calls::{BackupAction, NewBackup, NodeCall};
 
 use crate::state::ClusterState;
+
+/// How far the clock of a node may lag behind the master's, in microseconds.
+const CLOCK_LAG_MAX_US: u64 = 600_000_000;
 
 impl ClusterState {
     /// The marks that the disks of an instance have when this backup begins, by their UUIDs.
@@ -43,6 +47,27 @@ impl ClusterState {
     pub fn tracks_changes(&self, instance: InstanceUuid) -> bool {
         let mut writers = self.write_logs.get(&instance).into_iter().flat_map(|log| &log.disks);
         writers.any(|(_, writers)| *writers != DiskWriters::Activated)
+    }
+
+    /// Whether a guest that was started without the master may have written to a disk since the
+    /// backup that its mark names.
+    #[must_use]
+    pub fn misses_local_start(&self, action: &LocalAction) -> bool {
+        let started_us = action.at.0.saturating_add(CLOCK_LAG_MAX_US);
+        let log = self.write_logs.get(&action.instance);
+        let mut writers = log.into_iter().flat_map(|log| log.disks.values());
+        action.kind == LocalActionKind::Start
+            && writers.any(|writers| {
+                matches!(writers, DiskWriters::OnlyGuestSince(since) if since.0 < started_us)
+            })
+    }
+
+    pub(in crate::state) fn forget_writers(&mut self, instances: &[InstanceUuid]) {
+        for instance in instances {
+            self.change_write_log(*instance, |log| {
+                log.disks.retain(|_, writers| *writers == DiskWriters::Activated);
+            });
+        }
     }
 
     /// Records what a call may write, whatever its outcome.

@@ -4,6 +4,7 @@ mod config_history;
 mod membership;
 mod replica_model;
 pub(crate) mod sample;
+mod writers;
 
 mod config;
 mod difference;

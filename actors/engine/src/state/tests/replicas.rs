@@ -185,6 +185,7 @@ fn with_fencing_tokens(state: &ClusterState, mut command: Command, is_current: b
         | Command::Cancel { term, .. }
         | Command::ChangePriority { term, .. }
         | Command::Transitions { term, .. }
+        | Command::ForgetWriters { term, .. }
         | Command::RaiseLevel { term, .. }
         | Command::Acknowledge { term, .. }
         | Command::Expire { term, .. }
