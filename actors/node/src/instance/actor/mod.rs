@@ -311,13 +311,11 @@ impl CallActor for InstanceActor {
             handle.forget_user_shutdown(self.instance);
         }
         let report = handle.poll_guest(self.instance);
-        // The guest may be paused until the next call, and no job ends with one of these.
-        let is_urgent = matches!(
-            message.call,
-            NodeCall::InstanceAccept(_)
-                | NodeCall::InstanceMigrate(_)
-                | NodeCall::InstanceCopyDisks(_)
-        );
+        // The guest may be paused until the next call, and no job ends with one of these. An
+        // accepted guest must be known before its call ends, because the next job counts its
+        // memory.
+        let is_urgent =
+            matches!(message.call, NodeCall::InstanceMigrate(_) | NodeCall::InstanceCopyDisks(_));
         (!is_urgent).then_some(report)
     }
 
