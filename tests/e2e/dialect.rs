@@ -23,7 +23,7 @@ fn try_run(cluster: &Cluster, line: &str) -> Output {
 }
 
 /// Returns the output, with one space between columns.
-fn run(cluster: &Cluster, line: &str) -> String {
+pub(crate) fn run(cluster: &Cluster, line: &str) -> String {
     let output = try_run(cluster, line);
     let squeeze = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     output.success().lines().map(squeeze).collect::<Vec<_>>().join("\n")

@@ -192,9 +192,11 @@ fn only_as_many_guests_leave_a_node_at_once_as_it_allows() {
     cluster.run_line("node modify --node-parameters parallel_migrations=1 node1.t");
     let held = submit("web3.t");
     eventually("the job says why it waits", || {
-        let info = cluster.run_line(&format!("job info {held}"));
+        let info = crate::dialect::run(&cluster, &format!("job show {held}"));
         info.contains("other migrations from node node1.t").then_some(())
     });
-    cluster.run_line(&format!("job cancel {slow}"));
+    cluster.run_line("cluster modify --node-parameters parallel_migrations=2");
+    cluster.run_line("node modify --node-parameters parallel_migrations=default node1.t");
     cluster.run_line(&format!("job wait {held}"));
+    cluster.run_line(&format!("job cancel {slow}"));
 }

@@ -204,6 +204,9 @@ impl ClusterActor {
             if record.ops.iter().any(|op| changes_nodes(&op.input.op)) {
                 self.update_node_addresses(ctx);
             }
+            if record.ops.iter().any(|op| sets_node_parameters(&op.input.op)) {
+                self.scheduler.reapply_filters(&state);
+            }
             if record.ops.iter().any(|op| examines_nodes(&op.input.op)) {
                 self.health.invalidate_all(self.context.now());
             }
@@ -291,6 +294,11 @@ fn examines_nodes(op: &OpCode) -> bool {
 
 fn changes_nodes(op: &OpCode) -> bool {
     matches!(op, OpCode::NodeAdd(_) | OpCode::NodeRemove(_))
+}
+
+/// Whether an opcode may change how many migrations run at once.
+fn sets_node_parameters(op: &OpCode) -> bool {
+    matches!(op, OpCode::ClusterSetParams(_) | OpCode::GroupSetParams(_) | OpCode::NodeSetParams(_))
 }
 
 impl Actor for ClusterActor {

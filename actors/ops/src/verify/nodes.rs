@@ -167,7 +167,7 @@ fn check_neighbors(
     for (other, reason) in &examination.bulk_fallbacks {
         let name = scope.state.name_of_node(*other);
         let text = format!("memory and disks cannot take their usual way to node {name}: {reason}");
-        let fix = "allow TCP to the daemon's port between them, also on the secondary network";
+        let fix = "check their secondary IPs, and allow TCP to the daemon's port between them";
         findings.add_warning(Code::NodeNet, node.name.as_str(), text, fix.to_owned());
     }
 }

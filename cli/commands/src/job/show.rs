@@ -1,5 +1,7 @@
 //! The `gantry job show` command, which only `gantry`'s dialect has.
 
+use std::time::Duration;
+
 use gantry_client::wording::job_title;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -8,6 +10,7 @@ use gantry_framework::jobs::progress::{find_blocker, print_log_line};
 use gantry_framework::output::facts::{Fact, fact, print_facts};
 use gantry_framework::output::time::format_time;
 use gantry_model::jobs::JobRecord;
+use gantry_model::opcodes::JobStatus;
 
 use super::info;
 
@@ -33,7 +36,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for (nth, job) in client.query_jobs(info.jobs).await?.iter().enumerate() {
         let mut facts = describe(ctx, job);
         if !job.status().is_final() {
-            let blocker = find_blocker(&client.query_locks().await?, job.id);
+            let mut blocker = find_blocker(&client.query_locks().await?, job.id);
+            if blocker.is_none() && job.status() == JobStatus::Queued {
+                let change = client.watch(job.id).next(Duration::ZERO).await?;
+                blocker =
+                    change.and_then(|change| change.waits_for).map(|reason| reason.to_string());
+            }
             facts.extend(blocker.map(|blocker| fact("Waiting for", blocker)));
         }
         print_facts(ctx, nth, &facts)?;

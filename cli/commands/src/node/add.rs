@@ -64,7 +64,7 @@ pub(crate) struct Args {
     /// Add the node as a witness: it votes but never becomes the master
     #[arg(long, conflicts_with = "readd")]
     witness: bool,
-    /// IP address for disk replication
+    /// IP address for disk replication, migrations and disk copies
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
     /// Node parameters, for example exclusive_storage or oob_program

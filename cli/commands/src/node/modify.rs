@@ -60,7 +60,7 @@ pub(crate) struct Args {
     /// option tells the others the new address.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
-    /// IP address for disk replication
+    /// IP address for disk replication, migrations and disk copies
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
     /// Node parameters; `default` restores the group's value

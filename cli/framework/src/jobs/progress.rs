@@ -284,6 +284,9 @@ impl Notices {
         if change.status == JobStatus::Queued && !self.queued {
             self.queued = true;
             lines.push(format!("Job {job} is waiting in queue"));
+            if let Some(reason @ WaitReason::Migrations { .. }) = &change.waits_for {
+                lines.push(format!("Job {job} is waiting for {reason}"));
+            }
         }
         if change.status == JobStatus::Running
             && !self.waiting
