@@ -36,6 +36,10 @@ pub(super) struct ProgressBar {
     /// The time and the amount of the report from which the next rate is measured.
     measured_at: Timestamp,
     measured_done: u64,
+    /// What had been sent by then. It exceeds the amount if a guest changes what was sent.
+    measured_sent: u64,
+    /// Whether that has happened, so that the remaining time is unknown.
+    is_resending: bool,
     /// The longest time over which a rate has been measured.
     interval_max: Duration,
 }
@@ -44,6 +48,7 @@ impl ProgressBar {
     /// Starts a bar with the first report of an activity. It has a rate if the node has estimated
     /// the remaining time.
     pub(super) fn new(progress: Progress, reported_at: Timestamp) -> Self {
+        let measured_sent = progress.done;
         let progress = apply_remaining(progress);
         let rate = match (progress.total, progress.seconds_left) {
             (Some(total), Some(seconds @ 1..)) => {
@@ -56,22 +61,32 @@ impl ProgressBar {
             rate,
             measured_at: reported_at,
             measured_done: progress.done,
+            measured_sent,
+            is_resending: false,
             interval_max: Duration::ZERO,
         }
     }
 
     /// Applies the next report. Another activity, or one that has started over, gets a new bar.
     pub(super) fn update(&mut self, progress: Progress, reported_at: Timestamp) {
-        let progress = apply_remaining(progress);
-        if progress.activity != self.progress.activity || progress.done < self.progress.done {
+        let sent = progress.done;
+        let previous =
+            if progress.remaining.is_some() { self.measured_sent } else { self.progress.done };
+        if progress.activity != self.progress.activity || sent < previous {
             *self = Self::new(progress, reported_at);
             return;
         }
+        let progress = apply_remaining(progress);
+        self.is_resending |= progress.done < self.progress.done;
         self.progress = progress;
         let elapsed = Duration::from_micros(reported_at.micros_since(self.measured_at));
         // Reports are logged with some delay, which would distort the rate of a short interval.
         if elapsed >= RATE_INTERVAL_MIN.max(self.interval_max / 2) {
-            let amount = progress.done - self.measured_done;
+            let amount = progress
+                .done
+                .saturating_sub(self.measured_done)
+                .max(sent.saturating_sub(self.measured_sent));
+            self.measured_sent = sent;
             self.rate = Some(amount as f64 / elapsed.as_secs_f64());
             self.measured_at = reported_at;
             self.measured_done = progress.done;
@@ -82,7 +97,9 @@ impl ProgressBar {
     /// Estimates the state at `age` after the last report. The estimate stops advancing when the
     /// next report is overdue, and never reaches the total.
     pub(super) fn extrapolate(mut self, age: Duration) -> Self {
-        let Some(rate) = self.rate.filter(|rate| *rate > 0.0) else { return self };
+        let Some(rate) = self.rate.filter(|rate| *rate > 0.0 && !self.is_resending) else {
+            return self;
+        };
         let age = age.min(self.interval_max * EXTRAPOLATED_INTERVALS_MAX);
         let mut amount = (rate * age.as_secs_f64()) as u64;
         if let Some(total) = self.total() {
@@ -151,7 +168,9 @@ impl ProgressBar {
                 figures.push(format!("{rate:.1}{unit}/s"));
             }
         }
-        if let Some(seconds) = self.seconds_left() {
+        if self.is_resending {
+            figures.push("resending changes".to_owned());
+        } else if let Some(seconds) = self.seconds_left() {
             figures.push(format!("{:#} left", HumanDuration(Duration::from_secs(seconds))));
         }
         figures
@@ -366,6 +385,18 @@ mod tests {
             ["3.00 GiB/4.00 GiB", "256.00 MiB/s", "4s left"]
         );
         assert_eq!(second.to_string(), "* memory transfer progress: 6.25 %");
+    }
+
+    #[test]
+    fn a_busy_guest_shows_the_rate_at_which_it_is_sent_and_no_remaining_time() {
+        let report = |sent, remaining| Progress {
+            remaining: Some(remaining),
+            ..Progress::new(Activity::Migration, sent, 4 * GIB)
+        };
+        assert_eq!(
+            bar_after(report(5 * GIB, GIB / 2), report(7 * GIB, GIB)).format_figures(),
+            ["3.00 GiB/4.00 GiB", "256.00 MiB/s", "resending changes"]
+        );
     }
 
     #[test]
