@@ -39,6 +39,10 @@ const PART_BYTES_MIN: u64 = 4096;
 /// that the samples have missed.
 const FULL_READ_INTERVAL: Duration = Duration::from_secs(28 * 24 * 60 * 60);
 
+/// A full read of a smaller disk is not worth an explanation. UEFI variables are always read in
+/// full.
+const EXPLAINED_BYTES_MIN: u64 = 16 << 20;
+
 static ZEROS: [u8; 4096] = [0; 4096];
 
 fn is_zero(bytes: &[u8]) -> bool {
@@ -276,6 +280,8 @@ pub struct CreateOperation {
     total_bytes: u64,
     step_size: StepSize,
     warnings: Vec<String>,
+    /// Whether a disk has an earlier backup, and its changes since then are unknown.
+    lacks_changes: bool,
 }
 
 impl CreateOperation {
@@ -293,12 +299,15 @@ impl CreateOperation {
     ) -> Result<Self, BackupError> {
         let BackupMetadata { uuid, instance, id, capture } = metadata;
         let known = base.disks.iter().flat_map(|(_, map)| map.blobs.iter().copied()).collect();
+        let mut lacks_changes = false;
         let mut chunkers = VecDeque::new();
         for (index, DiskSource { uuid, mut source, changes }) in disks.into_iter().enumerate() {
             let length = source.length().map_err(io_error("measure", "a disk"))?;
             if length > DISK_SIZE_MAX.bytes() {
                 return Err(BackupError::Settings(format!("disk {index} is larger than 16 TiB")));
             }
+            lacks_changes |=
+                base.id.is_some() && changes.is_none() && length >= EXPLAINED_BYTES_MIN;
             let increment = changes.and_then(|DiskChanges { base_disk, ranges }| {
                 let (old_map, read_in_full) = base.take_map(base_disk, length, id)?;
                 let samples = sample::choose(&old_map, &ranges, length, id);
@@ -330,6 +339,7 @@ impl CreateOperation {
             total_bytes: chunkers.iter().map(|cutter| cutter.length).sum(),
             step_size: StepSize::new(BLOBS_PER_STEP_MAX),
             warnings: Vec::new(),
+            lacks_changes,
             pruning: base.pruning,
             rewrites: base.rewrites_blobs,
             known_blobs: Mutex::new(known),
@@ -458,7 +468,15 @@ impl CreateOperation {
         }
         let BackupHeader { read_bytes, sent_bytes, .. } = self.header;
         let [total, read, sent] = [self.total_bytes, read_bytes, sent_bytes].map(format_mib);
-        Ok(format!("Backup {} is complete: read {read} of {total}, sent {sent}", self.entry.id))
+        let note = if self.lacks_changes {
+            ". The changed blocks were unknown; \"Changed blocks\" in the manual lists the causes"
+        } else {
+            ""
+        };
+        Ok(format!(
+            "Backup {} is complete: read {read} of {total}, sent {sent}{note}",
+            self.entry.id
+        ))
     }
 }
 
