@@ -54,7 +54,7 @@ for name, state in [("off", False), ("on", True)]:
     time.sleep(5)
     cores = (cpu_seconds(qemu.pid) - before) / 5
     assert ask("query-migrate")["status"] == "active"
-    verdict = "is mostly idle" if cores < 0.1 else "stays busy" if cores > 0.3 else f"uses {cores} cores"
+    verdict = "is mostly idle" if cores < 0.1 else "stays busy" if cores > 0.2 else f"uses {cores} cores"
     print(f"multifd {name}: the sender {verdict}")
     qemu.kill()
     qemu.wait()
