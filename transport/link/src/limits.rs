@@ -62,6 +62,11 @@ pub(crate) const REFUSED_MESSAGES_MAX: u32 = 1_000;
 /// above 6400 bytes sends fail and path MTU discovery falls back to 1200 bytes.
 pub(crate) const UDP_PAYLOAD_BYTES_MAX: u16 = 6400;
 
+/// The congestion window of a new connection: ten of the largest packets. One probe of the path's
+/// MTU fills quinn's default, and a connection that is closed while its window is full never tells
+/// its peer why (quinn's issue 2785).
+pub(crate) const INITIAL_WINDOW_BYTES: u64 = 10 * UDP_PAYLOAD_BYTES_MAX as u64;
+
 /// Requested size of the socket buffers. The system default of 208 KiB holds 250 small packets and
 /// drops hundreds per 60 MiB even on loopback. The kernel does not grant more than its maximum.
 pub(crate) const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;

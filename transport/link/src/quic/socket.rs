@@ -5,15 +5,16 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quinn::congestion::CubicConfig;
 use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::identity::EndpointKeys;
 use crate::limits::{
-    BULK_IDLE_TIMEOUT, CONNECTION_WINDOW_BYTES, INITIAL_RTT, KEEP_ALIVE_INTERVAL,
-    PEER_IDLE_TIMEOUT, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES, STREAMS_PER_PEER_MAX,
-    UDP_PAYLOAD_BYTES_MAX,
+    BULK_IDLE_TIMEOUT, CONNECTION_WINDOW_BYTES, INITIAL_RTT, INITIAL_WINDOW_BYTES,
+    KEEP_ALIVE_INTERVAL, PEER_IDLE_TIMEOUT, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES,
+    STREAMS_PER_PEER_MAX, UDP_PAYLOAD_BYTES_MAX,
 };
 
 /// Binds a UDP socket with large buffers.
@@ -77,11 +78,14 @@ pub(super) fn transport_config(purpose: Purpose) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(UDP_PAYLOAD_BYTES_MAX);
+    let mut congestion = CubicConfig::default();
+    congestion.initial_window(INITIAL_WINDOW_BYTES);
     let idle = IdleTimeout::try_from(purpose.idle_timeout()).expect("seconds fit into a VarInt");
     config
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(KEEP_ALIVE_INTERVAL))
         .initial_rtt(INITIAL_RTT)
+        .congestion_controller_factory(Arc::new(congestion))
         .mtu_discovery_config(Some(discovery))
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_PER_PEER_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
