@@ -219,3 +219,29 @@ fn the_data_survive_conversions_and_moves() {
     lab1.wait_for_guest_boot(3);
     remove_and_check(&[&lab1, &lab2]);
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn changed_blocks_survive_a_migration_a_failover_and_a_stop() {
+    let [lab1, lab2] = cluster_with_guest();
+    lab1.start_nfs();
+    for machine in [&lab1, &lab2] {
+        machine.mount_nfs("/srv/shared", "vers=4.2");
+    }
+    lab1.run("gantry repository add --key-file /srv/key main /srv/shared/backups");
+    lab1.run("gantry backup create web1");
+    lab1.run("gantry instance migrate -f web1");
+    lab1.run("gantry instance failover -f --shutdown-timeout 0 web1");
+    lab1.wait_for_guest_boot(2);
+    lab1.run("gantry instance shutdown --timeout 0 web1");
+    let backup = lab1.run("gantry backup create web1");
+    backup.assert_matches(r"read 0\.[0-4] MiB");
+    backup.assert_lacks("WARNING");
+
+    lab1.run("gantry instance activate-disks web1");
+    let checksum = lab1.run("head -c 16M /dev/drbd[0-9]* | md5sum");
+    lab1.run("gantry backup restore -t plain -n lab1 --no-start --from web1 copy");
+    let volume = "$(gantry instance activate-disks copy | cut -d : -f 3)";
+    lab1.run(&format!("head -c 16M {volume} | md5sum")).assert_is(checksum.text());
+    lab1.run("gantry backup create web1").assert_matches("changed blocks were unknown");
+}

@@ -68,6 +68,31 @@ fn a_guest_that_another_qemu_cannot_take_keeps_running() {
     assert_stays_on(&guest, "q10", "-n a", "machine type");
 }
 
+#[test]
+#[ignore = "needs the lab"]
+fn newer_qemus_send_the_memory_in_channels_and_keep_the_changed_blocks() {
+    for release in ["trixie", "sid"] {
+        let lab = Sandbox::create();
+        lab.init_cluster("-B memory=512");
+        lab.use_qemu_of(release);
+        lab.add_node("b", "127.0.0.10:1811");
+        lab.add_node("c", "127.0.0.11:1811");
+        lab.run("gantry repository add --key-file key main $PWD/repository");
+        let guest = Guest::boot(&lab, "acpi=true", "-n b --no-nics");
+        lab.run("gantry backup create web1");
+        for node in ["c", "b"] {
+            guest.migrate(node, "");
+            lab.run(&format!(
+                "grep -a multifd-channels=4 /proc/$(cat {node}/run/kvm/*/pid)/cmdline"
+            ));
+        }
+        lab.run("gantry instance shutdown --timeout 0 web1");
+        lab.run("gantry backup create web1").assert_matches(r"read 0\.[0-4] MiB");
+        lab.run("gantry backup restore -t file -n b --no-start --from web1 copy");
+        lab.run("cmp */web1/*disk0 */copy/*disk0");
+    }
+}
+
 /// Returns the guest's counter in a new snapshot, which must be clean and have no gaps. Returns
 /// `None` if the agent has not frozen the file system.
 fn read_frozen_counter(lab: &Sandbox) -> Option<usize> {
