@@ -17,7 +17,7 @@ const INTRODUCTION: &str = "\
 # Benchmark results
 
 `cargo xtask bench --write` generated this page from a single run. Do not edit it; the
-[README](README.md) says how to add notes. Comparisons with Ganeti, the simulation and build times
+[README](README.md) says how to add notes. The gateway, the labs, the simulation and build times
 are among the [results of separate runs](SEPARATE_RUNS.md).
 
 The *peer* is measured in the same passes as Gantry. The ratio is the median of the ratios within
