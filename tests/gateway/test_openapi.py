@@ -82,7 +82,7 @@ class OpenApi(ClusterTestCase):
         shutil.copy(HERE / "typescript/client.mts", self.work)
         (self.work / "node_modules").symlink_to(HERE / "typescript/node_modules")
         self.generate("node_modules/.bin/openapi-typescript", DOCUMENT, "-o", "schema.ts", cwd=self.work)
-        self.generate("node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module", "nodenext", "client.mts", cwd=self.work)
+        self.generate("node_modules/typescript-7/bin/tsc", "--strict", "--skipLibCheck", "--module", "nodenext", "client.mts", cwd=self.work)
         run("node", self.work / "client.mjs", *self.login)
 
     def test_schemathesis_finds_no_server_error_and_no_answer_outside_the_schema(self):
