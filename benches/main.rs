@@ -115,7 +115,7 @@ fn measure(invocation: &Invocation) -> anyhow::Result<()> {
                 report.add(benchmark.name, figures);
             }
             Err(error) => {
-                fail(&error);
+                let _returned_at_the_end = fail(&error);
                 outcome = outcome.and(Err(error));
             }
         }

@@ -34,7 +34,7 @@ const LENGTH_BYTES: usize = 4;
 const CHUNK_BYTES: usize = 64 * 1024;
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(gantry_link::crypto_provider())
 }
 
 fn build_runtime() -> anyhow::Result<Runtime> {

@@ -7,8 +7,6 @@
 //! A pause lasts from the source leaving the state `running` until the target enters it, as QEMU's
 //! trace shows. `ROUNDS` and `MEMORY_MIB` change the run. It needs root and `systemd-container`.
 
-#![expect(clippy::print_stdout, reason = "it prints its result")]
-
 use gantry_lab::{GanetiCluster, GanetiVersion, Shell, number_from_env};
 
 /// Runs a command that moves the guest, and returns the pause in milliseconds.

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use gantry_store::disk::{Disk, FaultyDisk, HistoryFiles};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::crash::{CrashSchedule, FlushPhase};
 use super::machine::MachineNumber;
@@ -61,19 +61,19 @@ struct SimBackend {
 }
 
 impl StorageBackend for SimBackend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.inner.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let SimDisk { machine, used_for, schedule, .. } = &self.disk;
         schedule.pass_flush_point(*machine, *used_for, FlushPhase::Before);
         // This fails if the crash point above has cut the power.
@@ -84,11 +84,11 @@ impl StorageBackend for SimBackend {
         synced
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.inner.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 }

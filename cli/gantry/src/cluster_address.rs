@@ -73,7 +73,7 @@ async fn resolve_cluster_name(
     let prefix = if is_v6 { 128 } else { 32 };
     let address = FloatingIp { ip, prefix, interface: settings.netdev.clone() };
     let has_interface = address.find_interface(&RealRunner).await.is_ok();
-    Some(ip).filter(|_| is_valid && has_interface)
+    (is_valid && has_interface).then_some(ip)
 }
 
 fn is_local(ip: IpAddr) -> bool {

@@ -275,7 +275,7 @@ impl<'a> Resource<'a> {
         let index =
             if self.link.is_ganeti_style() { GANETI_METADATA_INDEX } else { "flex-external" };
         let args = ["--force", &self.minor, format, &device_path(self.meta), index, subcommand];
-        let n_peers = Some("1").filter(|_| is_drbd9(self.runner) && subcommand == "create-md");
+        let n_peers = (is_drbd9(self.runner) && subcommand == "create-md").then_some("1");
         self.run(attempt, Command::new(DRBDMETA).args(args).args(n_peers)).await.map(drop)
     }
 

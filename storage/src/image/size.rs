@@ -208,8 +208,8 @@ fn vhdx_size(image: &dyn ImageBytes) -> Result<u64, SizeError> {
 /// Finds the 32-byte entry with this id, in a table whose header has `header` bytes.
 fn find_entry(table: &[u8], header: usize, n_entries: Option<u32>, id: u128) -> Option<&[u8]> {
     let n_entries = usize::try_from(n_entries?).ok()?.min(VHDX_ENTRIES_MAX);
-    let mut entries = table.get(header..)?.chunks_exact(32).take(n_entries);
-    entries.find(|entry| entry.starts_with(&id.to_le_bytes()))
+    let mut entries = table.get(header..)?.as_chunks::<32>().0.iter().take(n_entries);
+    entries.find(|entry| entry.starts_with(&id.to_le_bytes())).map(|entry| entry.as_slice())
 }
 
 /// Sums the uncompressed block sizes in the index at the end of the file.

@@ -5,7 +5,6 @@
 //! The variable `ROUNDS` is the number of crashes. `SEED` decides what happens, but not the timing.
 
 #![expect(clippy::disallowed_methods, reason = "it drives real machines in real time")]
-#![expect(clippy::print_stdout, reason = "the output of a scenario is its transcript")]
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};

@@ -7,7 +7,6 @@
 //! The shell scripts beside this crate build the images, and hold QEMU's command line.
 
 #![expect(clippy::disallowed_methods, reason = "it drives real processes in real time")]
-#![expect(clippy::print_stdout, reason = "the output of a scenario is its transcript")]
 
 mod cluster;
 mod container;

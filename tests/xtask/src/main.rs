@@ -1,7 +1,6 @@
 //! `cargo xtask`: the entry point for tasks that need more than one cargo command.
 
 #![expect(clippy::disallowed_methods, reason = "it must build without the rest of the workspace")]
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "it reports to a terminal")]
 
 mod bench;
 mod build;
@@ -58,7 +57,7 @@ enum Task {
     },
     /// Build and run the example of docs/embedding.md as a project outside the workspace
     Embedding,
-    /// Format and build the web interface; needs Node.js 20. Commit its dist/ folder too
+    /// Format and build the web interface; needs Node.js 26. Commit its dist/ folder too
     Web,
     /// Build a release: Debian packages, the manual and checksums; needs dpkg-dev and mdbook
     Package,

@@ -58,7 +58,7 @@ impl Tls {
 
 fn build_acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(gantry_http::crypto_provider());
     let key = provider.key_provider.load_private_key(PrivateKeyDer::from_pem_slice(pem)?)?;
     // rustls would compare the keys too, but cannot parse the X.509 version 1 that Ganeti writes.
     let (_, certificate) =

@@ -27,6 +27,13 @@ pub use self::trust::{Trust, TrustError};
 /// another continent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The cryptography of HTTPS, for clients and servers.
+#[must_use]
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but aws-lc slows the build")]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Returns a builder for a client that verifies servers as `trust` says. Reads the CA file, so it
 /// blocks briefly.
 ///
@@ -38,7 +45,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A [`TrustError`] if a CA file that was named cannot be read or contains no certificate.
 pub fn client_builder(trust: &Trust) -> Result<ClientBuilder, TrustError> {
     // reqwest takes the process's default provider. An error means that one is installed already.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(crypto_provider().install_default());
     let builder = reqwest::Client::builder()
         .user_agent(concat!("gantry/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(CONNECT_TIMEOUT)

@@ -37,3 +37,10 @@ pub use contract::{
 pub use hello::protocol_version;
 pub use log_throttle::LogThrottle;
 pub use responder::Responder;
+
+/// The cryptography of all connections between nodes.
+#[must_use]
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but aws-lc slows the build")]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

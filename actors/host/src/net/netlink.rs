@@ -11,12 +11,15 @@ use futures_util::TryStreamExt;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::link::{
     AfSpecBridge, BridgeVlanInfoFlags, InfoBridge, InfoData, InfoKind, InfoVlan, LinkAttribute,
-    LinkExtentMask, LinkInfo, LinkMessage,
+    LinkExtMask, LinkInfo, LinkMessage,
 };
 use rtnetlink::packet_route::neighbour::NeighbourFlags;
 use rtnetlink::packet_route::route::RouteScope;
-use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-use rtnetlink::{Handle, LinkBridgePort, LinkBridgeVlan, LinkUnspec, RouteMessageBuilder};
+use rtnetlink::packet_route::rule::{RuleAttribute, RuleMessage};
+use rtnetlink::{
+    Handle, LinkBridgePort, LinkBridgeVlan, LinkGetRequest, LinkUnspec, NeighbourMessageBuilder,
+    RouteMessageBuilder, RuleMessageBuilder,
+};
 use tokio::task::JoinHandle;
 
 /// The routing table that applies if no rule names another one.
@@ -101,11 +104,29 @@ fn kind_of(info: &LinkInfo) -> Option<LinkKind> {
     }
 }
 
+fn family_of(address: IpAddr) -> AddressFamily {
+    if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 }
+}
+
 async fn execute<T>(request: impl Future<Output = Result<T, rtnetlink::Error>>) -> io::Result<T> {
     tokio::time::timeout(TIMEOUT, request).await?.map_err(|error| match error {
         rtnetlink::Error::NetlinkError(message) => message.to_io(),
         other => io::Error::other(other),
     })
+}
+
+/// Repeats a dump that the kernel has marked as inconsistent, because an interface came or went
+/// meanwhile. Such a dump can lack interfaces that did not change.
+async fn dump_links(request: impl Fn() -> LinkGetRequest) -> io::Result<Vec<LinkMessage>> {
+    execute(async {
+        loop {
+            match request().execute().try_collect().await {
+                Err(rtnetlink::Error::IncompleteDump) => {}
+                outcome => return outcome,
+            }
+        }
+    })
+    .await
 }
 
 /// An rtnetlink socket in the network namespace of the thread that opened it.
@@ -124,17 +145,22 @@ impl Netlink {
     /// Opens a socket. Requires a tokio runtime with I/O enabled.
     pub fn open() -> io::Result<Self> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
-        Ok(Self { handle, connection: gantry_tasks::spawn_once(connection) })
+        let connection = gantry_tasks::spawn_once(async {
+            // The requests that were waiting fail too, and their callers report that.
+            let _reported = connection.await;
+        });
+        Ok(Self { handle, connection })
     }
 
     /// All interfaces.
     pub async fn list_links(&self) -> io::Result<Vec<Link>> {
-        execute(self.handle.link().get().execute().map_ok(Link::from).try_collect()).await
+        let messages = dump_links(|| self.handle.link().dump()).await?;
+        Ok(messages.into_iter().map(Link::from).collect())
     }
 
     /// Looks up an interface by name; `None` if it does not exist.
     pub async fn find_link(&self, name: &str) -> io::Result<Option<Link>> {
-        let replies = self.handle.link().get().match_name(name.to_owned()).execute();
+        let replies = self.handle.link().dump().match_name(name).execute();
         match execute(replies.map_ok(Link::from).try_collect::<Vec<_>>()).await {
             Err(error) if error.raw_os_error() == Some(nix::libc::ENODEV) => Ok(None),
             links => Ok(links?.pop()),
@@ -147,23 +173,23 @@ impl Netlink {
 
     /// Sets the MAC address of an interface.
     pub async fn set_address(&self, link: &Link, address: [u8; 6]) -> io::Result<()> {
-        self.change_link(LinkUnspec::new_with_index(link.index).address(address.to_vec()).build())
+        self.change_link(LinkUnspec::new_with_ifindex(link.index).address(address.to_vec()).build())
             .await
     }
 
     /// Sets the MTU of an interface, in bytes.
     pub async fn set_mtu(&self, link: &Link, mtu: u32) -> io::Result<()> {
-        self.change_link(LinkUnspec::new_with_index(link.index).mtu(mtu).build()).await
+        self.change_link(LinkUnspec::new_with_ifindex(link.index).mtu(mtu).build()).await
     }
 
     /// Brings an interface up.
     pub async fn set_up(&self, link: &Link) -> io::Result<()> {
-        self.change_link(LinkUnspec::new_with_index(link.index).up().build()).await
+        self.change_link(LinkUnspec::new_with_ifindex(link.index).up().build()).await
     }
 
     /// Makes an interface a port of a bridge, in the bridge's default VLAN.
     pub async fn add_to_bridge(&self, link: &Link, bridge: &Link) -> io::Result<()> {
-        self.change_link(LinkUnspec::new_with_index(link.index).controller(bridge.index).build())
+        self.change_link(LinkUnspec::new_with_ifindex(link.index).controller(bridge.index).build())
             .await
     }
 
@@ -175,18 +201,16 @@ impl Netlink {
 
     /// Deletes an interface, with its routes and VLANs but not its rules.
     pub async fn delete(&self, link: &Link) -> io::Result<()> {
-        execute(self.handle.link().del(link.index).execute()).await
+        execute(self.handle.link().del_ifindex(link.index).execute()).await
     }
 
     /// The VLANs of all ports of all bridges, by the index of the port.
     pub async fn list_bridge_vlans(&self) -> io::Result<BTreeMap<u32, BTreeSet<u16>>> {
-        let request = self
-            .handle
-            .link()
-            .get()
-            .set_filter_mask(AddressFamily::Bridge, vec![LinkExtentMask::Brvlan]);
+        let request = || {
+            self.handle.link().dump().set_filter_mask(AddressFamily::Bridge, LinkExtMask::BrVlan)
+        };
         let mut vlans: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for port in execute(request.execute().try_collect::<Vec<_>>()).await? {
+        for port in dump_links(request).await? {
             for attribute in port.attributes {
                 let LinkAttribute::AfSpecBridge(entries) = attribute else { continue };
                 let ids = entries.into_iter().filter_map(|entry| match entry {
@@ -217,53 +241,42 @@ impl Netlink {
     pub async fn remove_vlan(&self, port: &Link, id: u16) -> io::Result<()> {
         let message =
             LinkBridgeVlan::new(port.index).vlan(id, BridgeVlanInfoFlags::empty()).build();
-        execute(self.handle.link().del_with_message(message).execute()).await
+        execute(self.handle.link().del(message).execute()).await
     }
 
     /// Routes one address to an interface that is up. This replaces any earlier route to it.
     pub async fn route_host(&self, address: IpAddr, link: &Link, table: u32) -> io::Result<()> {
         let prefix_length = if address.is_ipv4() { 32 } else { 128 };
-        let route = RouteMessageBuilder::<IpAddr>::new()
+        let route = RouteMessageBuilder::<IpAddr>::new_static()
             .destination_prefix(address, prefix_length)
-            .map_err(io::Error::other)?;
-        let route = route.output_interface(link.index).scope(RouteScope::Link).table_id(table);
-        execute(self.handle.route().add(route.build()).replace().execute()).await
+            .output_interface(link.index)
+            .scope(RouteScope::Link)
+            .table_id(table);
+        execute(self.handle.route().replace(route.build()).execute()).await
     }
 
     /// Answers neighbour solicitations for an address on an interface that has `proxy_ndp`.
     pub async fn proxy_neighbour(&self, address: IpAddr, link: &Link) -> io::Result<()> {
-        execute(
-            self.handle
-                .neighbours()
-                .add(link.index, address)
-                .flags(NeighbourFlags::Proxy)
-                .replace()
-                .execute(),
-        )
-        .await
+        let entry = NeighbourMessageBuilder::new()
+            .ifindex(link.index)
+            .destination(address)
+            .flags(NeighbourFlags::Proxy);
+        execute(self.handle.neighbour().replace(entry.build()).execute()).await
     }
 
     /// Adds a rule that looks up traffic from an interface in `table`, for the family of `address`.
     pub async fn add_rule(&self, interface: &str, address: IpAddr, table: u32) -> io::Result<()> {
-        let rule = self
-            .handle
-            .rule()
-            .add()
-            .input_interface(interface)
-            .table_id(table)
-            .action(RuleAction::ToTable);
-        match address {
-            IpAddr::V4(_) => execute(rule.v4().execute()).await,
-            IpAddr::V6(_) => execute(rule.v6().execute()).await,
-        }
+        let mut rule =
+            RuleMessageBuilder::<IpAddr>::new().input_interface(interface).table_id(table).build();
+        rule.header.family = family_of(address);
+        execute(self.handle.rule().add(rule).execute()).await
     }
 
     /// Removes all rules that [`Netlink::add_rule`] added for an interface, which may be gone.
     pub async fn remove_rules(&self, interface: &str, address: IpAddr) -> io::Result<()> {
         let mut rule = RuleMessage::default();
-        rule.header.family =
-            if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-        rule.attributes.push(RuleAttribute::Iifname(interface.to_owned()));
+        rule.header.family = family_of(address);
+        rule.attributes.push(RuleAttribute::IifName(interface.to_owned()));
         loop {
             match execute(self.handle.rule().del(rule.clone()).execute()).await {
                 Err(error)

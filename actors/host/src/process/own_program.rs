@@ -24,5 +24,6 @@ pub fn own_program() -> io::Result<PathBuf> {
 pub fn reexec() -> io::Result<Infallible> {
     let program = CString::new(own_program()?.into_os_string().into_vec())?;
     let arguments = std::env::args_os().map(|argument| CString::new(argument.into_vec()));
-    Ok(nix::unistd::execv(&program, &arguments.collect::<Result<Vec<_>, _>>()?)?)
+    let Err(error) = nix::unistd::execv(&program, &arguments.collect::<Result<Vec<_>, _>>()?);
+    Err(error.into())
 }

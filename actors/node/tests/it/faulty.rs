@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gantry_node::journal::Medium;
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 #[derive(Debug, Default)]
 struct DiskState {
@@ -48,43 +48,43 @@ impl FaultyDisk {
 }
 
 impl StorageBackend for FaultyDisk {
-    fn len(&self) -> std::io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> std::io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.0.lock();
         let from = offset as usize;
         let bytes = state.current.get(from..from + out.len());
-        out.copy_from_slice(bytes.ok_or(std::io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(bytes.ok_or(std::io::Error::from(std::io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> std::io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.0.lock();
         if state.bytes_max.is_some_and(|max| len > max) {
-            return Err(std::io::ErrorKind::StorageFull.into());
+            return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
         }
         state.current.resize(len as usize, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> std::io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.0.lock();
         if state.sync_fails {
-            return Err(std::io::Error::other("simulated: the disk is gone"));
+            return Err(std::io::Error::other("simulated: the disk is gone").into());
         }
         state.flushed = state.current.clone();
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> std::io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.0.lock();
         let end = offset as usize + data.len();
         state
             .current
             .get_mut(offset as usize..end)
-            .ok_or(std::io::ErrorKind::UnexpectedEof)?
+            .ok_or(std::io::Error::from(std::io::ErrorKind::UnexpectedEof))?
             .copy_from_slice(data);
         Ok(())
     }

@@ -303,7 +303,7 @@ pub(crate) fn find_stray_guests(
         let is_lost = is_postcopy_source && facts.answer(instance.primary, &query) == Some(&None);
         let is_leftover =
             (report.state == GuestState::Moved || is_lost) && report.epoch < instance.run_epoch;
-        Some(StrayGuest {
+        (!report.state.is_off()).then_some(StrayGuest {
             node,
             node_name,
             epoch: report.epoch,
@@ -311,7 +311,6 @@ pub(crate) fn find_stray_guests(
             is_postcopy_source,
             is_leftover,
         })
-        .filter(|_| !report.state.is_off())
     };
     other_node_queries(state, instance).filter_map(stray).collect()
 }

@@ -254,7 +254,7 @@ impl<'a> ScoreEstimator<'a> {
                 variances[half + index] + half_delta.squares[index] * self.node_share - mean * mean;
             weights[half + index] * variance.max(0.0).sqrt()
         });
-        terms.chunks_exact(4).map(|chunk| (chunk[0] + chunk[1]) + (chunk[2] + chunk[3])).sum()
+        terms.as_chunks().0.iter().map(|[a, b, c, d]| (a + b) + (c + d)).sum()
     }
 }
 

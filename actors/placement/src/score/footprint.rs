@@ -133,7 +133,7 @@ fn estimate_rise<const N: usize>(
         let delta = sign * lanes[index] * units[index];
         terms[index] = slopes[index] * (delta * (delta + 2.0 * (old[index] - means[index])));
     }
-    terms.chunks_exact(4).map(|chunk| (chunk[0] + chunk[1]) + (chunk[2] + chunk[3])).sum()
+    terms.as_chunks().0.iter().map(|[a, b, c, d]| (a + b) + (c + d)).sum()
 }
 
 #[inline]

@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::dirty_pages::{DirtyPages, PAGE_BYTES, Page, SECTOR_BYTES};
 use super::faulty_files::{FaultyFiles, PlannedCrash};
@@ -440,22 +440,22 @@ impl FaultyBackend {
 }
 
 impl StorageBackend for FaultyBackend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state()?.log_len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut state = self.state()?;
         if offset + out.len() as u64 > state.log_len {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         let dirty = std::mem::take(&mut state.dirty);
         let result = dirty.read(offset, out, |number| state.flushed_page(number));
         state.dirty = dirty;
-        result
+        Ok(result?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.state()?;
         if len < state.log_len {
             state.dirty.truncate(len);
@@ -465,16 +465,16 @@ impl StorageBackend for FaultyBackend {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.state()?.flush()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.state()?.flush()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.state()?;
         state.use_space(data.len())?;
         let mut dirty = std::mem::take(&mut state.dirty);
         let result = dirty.write(offset, data, |number| state.flushed_page(number));
         state.dirty = dirty;
-        result
+        Ok(result?)
     }
 }

@@ -3,7 +3,6 @@
 //! Every transaction uses a two-phase commit. redb's crash bugs came from mixing one-phase and
 //! two-phase commits, and only the latter survive a second crash during repair.
 
-use std::io;
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
@@ -355,27 +354,27 @@ fn put_metadata<T: Serialize>(
 struct BoxedBackend(Box<dyn StorageBackend>);
 
 impl StorageBackend for BoxedBackend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.close()
     }
 

@@ -45,7 +45,7 @@ impl Disk for RealDisk {
         if is_new {
             self.sync_dir()?;
         }
-        Ok(Box::new(FileBackend::new(file).map_err(io::Error::other)?))
+        Ok(Box::new(FileBackend::new(file)))
     }
 
     fn open_history(&self) -> io::Result<Box<dyn HistoryFiles>> {

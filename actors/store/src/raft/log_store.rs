@@ -168,7 +168,7 @@ impl LogShared {
     pub(crate) fn update_time_from_snapshot(&self, last: u64, at: Timestamp) {
         let has_later = self.state().metadata.last.is_some_and(|entry| entry.index > last);
         let update = |known| (known == 0 || !has_later).then_some(at.0);
-        let _unchanged = self.latest_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, update);
+        let _unchanged = self.latest_at.try_update(Ordering::AcqRel, Ordering::Acquire, update);
     }
 
     /// Returns the timestamp for a new entry. Leaders' clocks differ slightly, so a time shortly
@@ -179,7 +179,7 @@ impl LogShared {
             if earlier > now.0 + CLOCK_SKEW_MAX.0 * 1000 { now.0 } else { earlier.max(now.0) }
         };
         let update = |earlier| Some(stamped(earlier));
-        let earlier = self.latest_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, update);
+        let earlier = self.latest_at.try_update(Ordering::AcqRel, Ordering::Acquire, update);
         let earlier = earlier.unwrap_or_else(|unchanged| unchanged);
         if stamped(earlier) < earlier {
             let behind_s = Timestamp(earlier).seconds() - now.seconds();

@@ -245,7 +245,8 @@ async fn single_proposal_costs_one_two_phase_commit() {
     for request in 0..50 {
         submit_one(&store, term, request).await.expect("committed");
     }
-    assert_eq!(disk.n_syncs() - before, 100);
+    // A new file is small, and redb flushes once more when it grows it.
+    assert_eq!(disk.n_syncs() - before, 2 * 50 + 1);
 }
 
 #[tokio::test(start_paused = true)]

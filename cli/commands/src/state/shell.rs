@@ -128,7 +128,7 @@ impl Shell {
                 _ => Err(CommandError::argument(format!("{path} is not a directory"))),
             },
             "load" => {
-                *self = Self::load(ctx, Some(Path::new(path)).filter(|_| !path.is_empty())).await?;
+                *self = Self::load(ctx, (!path.is_empty()).then(|| Path::new(path))).await?;
                 Ok(())
             }
             "save" => ctx.print_line("There is nothing to save: a change takes effect at once."),

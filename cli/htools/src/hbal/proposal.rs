@@ -82,7 +82,6 @@ fn search(description: Description, group: &str) -> Result<api::Balance, Command
 /// # Errors
 /// `NotDelivered` if the cluster does not answer, `TempInsufficientResources` if a new master has
 /// not heard from all nodes yet, the cluster's own fault if it returns one, or `InternalError`.
-#[must_use]
 pub fn propose_moves(
     client: Client,
     group: String,

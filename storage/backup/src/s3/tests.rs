@@ -378,7 +378,7 @@ fn a_refused_connection_is_reported_with_its_cause() {
 #[test]
 fn an_untrusted_certificate_is_not_retried() {
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a key");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(gantry_http::crypto_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("a version")

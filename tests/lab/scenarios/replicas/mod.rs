@@ -1,8 +1,6 @@
 //! Scenarios that check that no command uses an outdated replica without being forced, or deletes
 //! the only current replica.
 
-#![expect(clippy::print_stdout, reason = "the output of a scenario is its transcript")]
-
 mod pair;
 mod random;
 

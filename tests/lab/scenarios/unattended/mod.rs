@@ -3,7 +3,6 @@
 //! Emulated machines have DRBD and a watchdog. Containers have systemd and a real fence agent, and
 //! run at full speed. `ROUNDS` sets the number of incidents.
 
-#![expect(clippy::print_stdout, reason = "the output of a scenario is its transcript")]
 #![expect(clippy::disallowed_methods, reason = "the timeouts of the lab run in real time")]
 
 mod containers;

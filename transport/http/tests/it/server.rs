@@ -39,7 +39,7 @@ impl Server {
         let file = NamedTempFile::new().expect("created");
         std::fs::write(file.path(), identity.cert.pem()).expect("written");
         let key = PrivatePkcs8KeyDer::from(identity.signing_key.serialize_der());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(gantry_http::crypto_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("supported")

@@ -47,7 +47,7 @@ impl EndpointKeys {
     /// # Errors
     /// [`IdentityError::Randomness`] if the random source fails.
     pub fn generate() -> Result<Self, IdentityError> {
-        let source = rustls::crypto::ring::default_provider().secure_random;
+        let source = crate::crypto_provider().secure_random;
         let mut keys =
             Self { reset: [0; RESET_KEY_BYTES], connection_id: [0; CONNECTION_ID_KEY_BYTES] };
         for key in [keys.reset.as_mut_slice(), keys.connection_id.as_mut_slice()] {

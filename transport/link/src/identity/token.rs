@@ -183,8 +183,10 @@ pub(super) fn from_hex(digits: &str) -> Option<Vec<u8>> {
         return None;
     }
     digits
-        .chunks_exact(2)
-        .map(|pair| u8::try_from(value(pair[0])? << 4 | value(pair[1])?).ok())
+        .as_chunks()
+        .0
+        .iter()
+        .map(|&[high, low]| u8::try_from(value(high)? << 4 | value(low)?).ok())
         .collect()
 }
 

@@ -84,7 +84,7 @@ pub(super) struct Tls {
 
 impl Tls {
     pub(super) fn new(identity: &LinkIdentity) -> Result<Self, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::crypto_provider());
         let (own_chain, trust) = match identity {
             LinkIdentity::Certified { credentials, trust } => {
                 (credentials.chain().to_vec(), Some(trust.clone()))
@@ -138,7 +138,7 @@ impl Tls {
 pub(super) fn is_trusted(trust: &Trust, chain: &[CertificateDer<'static>], now: UnixTime) -> bool {
     let Some(chain) = chain.split_first() else { return false };
     let Ok(roots) = build_root_store(&trust.authorities) else { return false };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crate::crypto_provider());
     verify_chain(&roots, &provider, Side::Client, chain, now).is_ok()
 }
 

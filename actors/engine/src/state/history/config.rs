@@ -114,7 +114,7 @@ fn old_values<K: Ord + Copy, T: Eq>(
     new: &OrdMap<K, Arc<T>>,
 ) -> OldValues<K, T> {
     let old_value = |item| match item {
-        DiffItem::Add(id, _) => (K::clone(id), None),
+        DiffItem::Add(id, _) => (*id, None),
         DiffItem::Update { old: (id, old), .. } | DiffItem::Remove(id, old) => {
             (*id, Some(Arc::clone(old)))
         }
