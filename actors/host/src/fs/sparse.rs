@@ -67,11 +67,14 @@ pub fn find_next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> 
         let offset = lseek(file, from, whence).map_err(io::Error::from)?;
         u64::try_from(offset).map_err(io::Error::other)
     };
+    let is_unsupported = |error: &io::Error| {
+        matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EINVAL | Errno::EOPNOTSUPP))
+    };
     match seek(from, Whence::SeekData) {
         Ok(start) => Ok(Some(start..seek(start, Whence::SeekHole)?)),
         Err(error) if error.raw_os_error() == Some(Errno::ENXIO as i32) => Ok(None),
-        // A block device has no holes and rejects `SEEK_DATA`.
-        Err(error) if error.raw_os_error() == Some(Errno::EINVAL as i32) => {
+        // A block device rejects `SEEK_DATA`, and so does a file in a sharded Gluster volume.
+        Err(error) if is_unsupported(&error) => {
             Ok(Some(from..seek(0, Whence::SeekEnd)?).filter(|rest| !rest.is_empty()))
         }
         Err(error) => Err(error),
