@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Device, run_blocking};
-use gantry_model::config::disks::check_device_path;
+use gantry_model::config::disks::{StoragePool, check_device_path};
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::rpc::calls::{DiskCreate, Recovery};
 
@@ -80,7 +80,10 @@ impl Storage for BlockdevStorage {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+    fn pool_space<'a>(
+        &'a self,
+        _pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
         Box::pin(async { Ok(PoolSpace::default()) })
     }
 

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Device, ImagePaths, Pool};
+use gantry_model::config::disks::StoragePool;
 use gantry_model::config::{DiskLocation, DiskMode, MirrorRole, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
@@ -27,7 +28,7 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 use crate::content::Content;
-use crate::contract::{DiskIntent, PoolSpace, Storage};
+use crate::contract::{DiskIntent, Storage};
 use crate::error::StorageError;
 
 /// The fixture through which the suite tests a storage backend.
@@ -279,7 +280,7 @@ pub async fn a_removed_disk_is_gone_and_stays_removed(fixture: &mut dyn StorageF
 /// Creating a disk without enough free space fails with `NoSpace` and leaks nothing.
 pub async fn a_creation_without_space_leaves_nothing(fixture: &mut dyn StorageFixture) {
     let disk = fixture.oversized_disk();
-    let pool = disk.location.pool().to_owned();
+    let pool = disk.location.storage_pool();
     let storage = fixture.storage();
     let before = storage.pool_space(&pool).await.expect("measures").free;
     let error = storage.create(&new_disk(&disk)).await.expect_err("no room");
@@ -453,12 +454,16 @@ pub async fn free_space_does_not_exceed_total_space(fixture: &mut dyn StorageFix
     let storage = fixture.storage();
     let pools = storage.list_pools().await.expect("measures");
     if pools.is_empty() {
-        let pool = fixture.disk(SIZE).location.pool().to_owned();
-        assert_eq!(storage.pool_space(&pool).await.expect("answers"), PoolSpace::UNLIMITED);
+        let pool = fixture.disk(SIZE).location.storage_pool();
+        let room = storage.pool_space(&pool).await.expect("answers");
+        assert!(room.total.0 > 0 && room.free <= room.total, "{pool}: {room:?}");
     }
     for (name, room) in pools {
         assert!(room.total.0 > 0 && room.free <= room.total, "{name}: {room:?}");
-        let measured = storage.pool_space(&name).await.expect("the same pool");
+        let measured = storage
+            .pool_space(&StoragePool::named(storage.template(), &name))
+            .await
+            .expect("the same pool");
         assert_eq!(measured.total, room.total);
     }
 }

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::config::disks::DiskProblem;
+use gantry_model::config::disks::{DiskProblem, StoragePool};
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
@@ -35,7 +35,7 @@ use gantry_model::rpc::calls::{
 };
 use gantry_model::storage_units::{ProviderReport, Spindles};
 use gantry_model::units::MiB;
-use gantry_model::verify::{HealthCheck, HealthReport};
+use gantry_model::verify::{Code, HealthCheck, HealthReport, Problem};
 
 use crate::contract::grow::Grow;
 use crate::contract::mirror::Mirror;
@@ -50,6 +50,9 @@ use crate::image::ImageFormat;
 /// saturated disks; with a longer one, jobs on a hung backend would hold their locks for longer.
 const RESPONSE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
 
+/// The usage above which a pool in a storage cluster is reported. Ceph's own warning comes at 85.
+const NEARLY_FULL_PERCENT: u64 = 80;
+
 /// The capacity of a storage pool on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PoolSpace {
@@ -62,9 +65,22 @@ pub struct PoolSpace {
 }
 
 impl PoolSpace {
-    /// The capacity of a backend that allocates on demand or does not report its space. A lack of
-    /// space then only shows when a disk is created.
+    /// The capacity of a pool that does not report its space. A lack of space then only shows when
+    /// a disk is created or written.
     pub const UNLIMITED: Self = Self::new(MiB(1 << 40), MiB(1 << 40));
+
+    /// Reports a pool in a storage cluster that is nearly or completely full. Guests cannot write
+    /// to a full one.
+    pub(crate) fn check_usage(self, pool: &StoragePool, fix: String) -> Option<Problem> {
+        let text = if self.free.0 == 0 {
+            format!("{pool} is full")
+        } else if self.free.0 * 100 < self.total.0 * (100 - NEARLY_FULL_PERCENT) {
+            format!("{pool} is more than {NEARLY_FULL_PERCENT}% full")
+        } else {
+            return None;
+        };
+        Some(Problem::new(Code::GroupStorage, text, fix).error_if(self.free.0 == 0))
+    }
 
     /// The capacity of a pool without spindles.
     #[must_use]
@@ -198,8 +214,8 @@ pub trait Storage: Send + Sync + 'static {
         RESPONSE_TIMEOUT_DEFAULT
     }
 
-    /// Lists all pools and their capacity, for the node's reports. The values may be a few minutes
-    /// old.
+    /// Lists the node's pools and their capacity, for its reports. The values may be a few minutes
+    /// old. The pools of a storage cluster are not listed, because only the master knows them.
     ///
     /// # Errors
     /// The backend's tool or I/O error if the pools cannot be listed.
@@ -224,7 +240,7 @@ pub trait Storage: Send + Sync + 'static {
     fn check_health<'a>(
         &'a self,
         _check: &'a HealthCheck,
-        pool: &'a str,
+        pool: &'a StoragePool,
         _report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { self.pool_space(pool).await.map(drop) })
@@ -235,7 +251,10 @@ pub trait Storage: Send + Sync + 'static {
     /// # Errors
     /// Fails if the pool does not exist on this node (`NoGroup` for LVM), is not allowed to hold
     /// disks (`PathNotAllowed`), or cannot be measured.
-    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>>;
+    fn pool_space<'a>(
+        &'a self,
+        pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>>;
 
     /// Creates a disk with its full size.
     ///

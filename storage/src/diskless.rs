@@ -2,6 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
+use gantry_model::config::disks::StoragePool;
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::rpc::calls::{DiskCreate, Recovery};
 
@@ -32,7 +33,10 @@ impl Storage for DisklessStorage {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+    fn pool_space<'a>(
+        &'a self,
+        _pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
         Box::pin(async { Ok(PoolSpace::default()) })
     }
 

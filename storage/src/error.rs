@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use gantry_model::config::disks::StoragePool;
 use gantry_model::config::{DiskTemplate, ReplicaProblem, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::DiskUuid;
@@ -154,6 +155,12 @@ pub enum StorageError {
         #[source]
         source: Option<std::io::Error>,
     },
+    /// Ceph holds back writes to a full pool instead of refusing them, so a command has timed out.
+    #[error(
+        "Ceph pool {pool} is full or has reached its quota; remove disks or snapshots, or raise \
+         the quota with `ceph osd pool set-quota`"
+    )]
+    CephPoolFull { pool: String },
     /// A file or volume of that name exists, but has the wrong size.
     #[error("{path} exists with {actual_bytes} bytes, not {expected_bytes}")]
     Conflict { path: PathBuf, expected_bytes: u64, actual_bytes: u64 },
@@ -321,6 +328,11 @@ impl StorageError {
         Self::WrongTemplate { disk: disk.uuid, expected, actual: disk.template() }
     }
 
+    /// The error for a pool that was passed to the backend of template `expected` by mistake.
+    pub(crate) fn wrong_pool(expected: DiskTemplate, pool: &StoragePool) -> Self {
+        Self::NotSetUp { reason: format!("{pool} is not a pool for {expected} disks") }
+    }
+
     /// The fault code under which this error is reported to other nodes and clients.
     #[must_use]
     pub fn code(&self) -> FaultCode {
@@ -344,7 +356,9 @@ impl StorageError {
             Self::Unresponsive { may_still_act: true, .. }
             | Self::Panicked { may_have_acted: true, .. } => FaultCode::OutcomeUnknown,
             Self::Panicked { .. } => FaultCode::InternalError,
-            Self::NoSpace { .. } | Self::NoSpindles { .. } => FaultCode::InsufficientResources,
+            Self::NoSpace { .. } | Self::CephPoolFull { .. } | Self::NoSpindles { .. } => {
+                FaultCode::InsufficientResources
+            }
             Self::Conflict { .. } | Self::GroupExists { .. } | Self::VolumeExists { .. } => {
                 FaultCode::AlreadyExists
             }

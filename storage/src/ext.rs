@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Command, CommandError, CommandRunner, Device, RbdImage, run_blocking};
-use gantry_model::config::disks::EXT_POOL;
+use gantry_model::config::disks::{EXT_POOL, StoragePool};
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::ids::DiskUuid;
 use gantry_model::names::InstanceName;
@@ -444,10 +444,13 @@ impl Storage for ExtStorage {
     }
 
     /// Scripts cannot report their space, so this only checks that the provider is complete.
-    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+    fn pool_space<'a>(
+        &'a self,
+        pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
         Box::pin(async move {
-            if pool != EXT_POOL {
-                self.load_provider(pool).await?;
+            if pool.name() != EXT_POOL {
+                self.load_provider(pool.name()).await?;
             }
             Ok(PoolSpace::UNLIMITED)
         })

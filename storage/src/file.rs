@@ -22,6 +22,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::fs::durable;
 use gantry_host::fs::file_locks;
 use gantry_host::{Blocking, Device, DiskSpace, run_blocking};
+use gantry_model::config::disks::StoragePool;
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
@@ -216,11 +217,11 @@ impl Storage for FileStorage {
     fn check_health<'a>(
         &'a self,
         _check: &'a HealthCheck,
-        pool: &'a str,
+        pool: &'a StoragePool,
         _report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         let allowed = self.directory.allowed.clone();
-        let path = PathBuf::from(pool);
+        let path = PathBuf::from(pool.name());
         let check_pool = move || {
             if let Some(allowed) = allowed {
                 allowed.check(&path.join("disk"))?;
@@ -239,10 +240,13 @@ impl Storage for FileStorage {
         })
     }
 
-    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+    fn pool_space<'a>(
+        &'a self,
+        pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
         let directory = self.directory.clone();
         let marker = self.marker.clone();
-        let pool = pool.to_owned();
+        let pool = pool.name().to_owned();
         let measure = move || {
             let pool = PathBuf::from(pool);
             let directory = directory.find_containing(&pool)?;

@@ -1,18 +1,22 @@
 //! The `gluster` template: disks that are files in a Gluster volume.
 //!
 //! A volume is mounted through FUSE, because QEMU 11 no longer has a Gluster driver. It is mounted
-//! when one of its disks is first needed, and stays mounted because guests outlive the daemon.
+//! when it is first checked or needed, and stays mounted because guests outlive the daemon.
 //! Below the mount point, a disk is handled like a `sharedfile` disk.
 
-use std::path::{Path, PathBuf};
+mod health;
+
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Command, CommandRunner, Device, run_blocking};
-use gantry_model::config::disks::GLUSTER_DIRECTORY;
+use gantry_model::config::disks::{GLUSTER_DIRECTORY, GlusterVolume, StoragePool};
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::rpc::calls::{DiskCreate, Recovery};
+use gantry_model::units::MiB;
+use gantry_model::verify::{HealthCheck, HealthReport};
 use tokio::sync::Mutex;
 
 use crate::contract::grow::Grow;
@@ -91,47 +95,80 @@ impl GlusterStorage {
         found.map_err(|source| StorageError::NoThread { attempt, source })?
     }
 
-    /// Mounts a disk's volume. Returns a file backend for it, and the disk as a `sharedfile` disk.
-    async fn mount(&self, disk: &Volume) -> Result<(FileStorage, Volume), StorageError> {
-        let DiskLocation::Gluster { host, port, volume, path } = &disk.location else {
-            return Err(StorageError::wrong_template(DiskTemplate::Gluster, disk));
-        };
-        let mount_point: PathBuf =
-            Path::new(path).ancestors().nth(2).unwrap_or(Path::new("")).into();
-        let files = FileStorage::shared(&mount_point, Arc::clone(&self.blocking))?;
+    /// Mounts a volume unless it is mounted, and returns a file backend for it.
+    async fn mount_volume(&self, volume: &GlusterVolume) -> Result<FileStorage, StorageError> {
+        let GlusterVolume { name, hosts, port, mount_point } = volume;
+        let mount_point = Path::new(mount_point);
+        let files = FileStorage::shared(mount_point, Arc::clone(&self.blocking))?;
         let _guard = self.mount_lock.lock().await;
-        if self.prepare_mount_point(&mount_point).await?.is_none() {
-            let values = [
-                ("server", host.clone()),
-                ("server-port", port.to_string()),
-                ("id", volume.clone()),
-            ];
-            let options = values.map(|(key, value)| format!("--volfile-{key}={value}"));
-            let mount =
-                Command::new(GLUSTERFS).args(options).arg(&mount_point).timeout(MOUNT_TIMEOUT);
+        if self.prepare_mount_point(mount_point).await?.is_none() {
+            let mount = Command::new(GLUSTERFS)
+                .args(hosts.iter().map(|host| format!("--volfile-server={host}")))
+                .args([format!("--volfile-server-port={port}"), format!("--volfile-id={name}")])
+                .arg(mount_point)
+                .timeout(MOUNT_TIMEOUT);
             self.runner.run(mount).await.map_err(|source| StorageError::Tool {
                 program: "glusterfs".to_owned(),
                 attempt: "mount",
-                name: format!("volume {volume} of {host}"),
+                name: format!("volume {name} of {}", hosts.join(" or ")),
                 hint: "; check the package glusterfs-client here, and `gluster volume status` \
                  there",
                 source: source.into(),
             })?;
         }
         // `glusterfs` may report success without mounting. Files would then go to the local disk.
-        let found = self.prepare_mount_point(&mount_point).await?;
-        let expected = format!("{host}:{volume}");
-        if found.as_deref().map(|source| source.replace(":/", ":")) != Some(expected.clone()) {
+        let found = self.prepare_mount_point(mount_point).await?;
+        let expected: Vec<_> = hosts.iter().map(|host| format!("{host}:{name}")).collect();
+        if !found.as_deref().is_some_and(|source| expected.contains(&source.replace(":/", ":"))) {
             let found = found.unwrap_or("nothing".into());
             let mount_point = mount_point.display();
+            let expected = expected.join(" or ");
             let reason = format!(
                 "{found} is mounted at {mount_point} instead of {expected}; see /var/log/glusterfs"
             );
             return Err(StorageError::NotSetUp { reason });
         }
-        let location = DiskLocation::SharedFile { path: path.clone() };
+        Ok(files)
+    }
+
+    /// Mounts a disk's volume. Returns a file backend for it, and the disk as a `sharedfile` disk.
+    async fn mount(&self, disk: &Volume) -> Result<(FileStorage, Volume), StorageError> {
+        let Some(volume) = GlusterVolume::containing(&disk.location) else {
+            return Err(StorageError::wrong_template(DiskTemplate::Gluster, disk));
+        };
+        let files = self.mount_volume(&volume).await?;
+        let location = DiskLocation::SharedFile { path: disk.location.pool().to_owned() };
         Ok((files, Volume { location, ..disk.clone() }))
     }
+
+    /// Runs `inspect` on the mount point of a volume, which it mounts first.
+    async fn inspect_mounted<T: Send + 'static>(
+        &self,
+        volume: &GlusterVolume,
+        attempt: &'static str,
+        inspect: fn(&Path) -> std::io::Result<T>,
+    ) -> Result<T, StorageError> {
+        self.mount_volume(volume).await?;
+        let path = std::path::PathBuf::from(&volume.mount_point);
+        let work =
+            move || inspect(&path).map_err(|source| StorageError::Io { attempt, path, source });
+        let result = run_blocking(&*self.blocking, work).await;
+        result.map_err(|source| StorageError::NoThread { attempt, source })?.map_err(add_advice)
+    }
+}
+
+fn volume_of(pool: &StoragePool) -> Result<&GlusterVolume, StorageError> {
+    match pool {
+        StoragePool::Gluster(volume) => Ok(volume),
+        other => Err(StorageError::wrong_pool(DiskTemplate::Gluster, other)),
+    }
+}
+
+/// Gluster answers with the space of the fullest replica, or with the volume's quota.
+fn measure_space(mount_point: &Path) -> std::io::Result<PoolSpace> {
+    let stat = nix::sys::statvfs::statvfs(mount_point)?;
+    let size = |n_blocks: u64| MiB::from_bytes_floor(n_blocks.saturating_mul(stat.fragment_size()));
+    Ok(PoolSpace::new(size(stat.blocks()), size(stat.blocks_available())))
 }
 
 /// Adds advice to the error that occurs when no brick responds.
@@ -164,8 +201,30 @@ impl Storage for GlusterStorage {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        Box::pin(async { Ok(PoolSpace::UNLIMITED) })
+    fn check_health<'a>(
+        &'a self,
+        _check: &'a HealthCheck,
+        pool: &'a StoragePool,
+        report: &'a mut HealthReport,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            let volume = volume_of(pool)?;
+            let graph = self.inspect_mounted(volume, "inspect", health::ClientGraph::read).await?;
+            report.problems.extend(graph.find_problems(&volume.name));
+            report
+                .problems
+                .extend(health::check_healing(&*self.runner, &volume.name, &graph).await);
+            let fix = "remove disks, or add bricks with `gluster volume add-brick`".to_owned();
+            report.problems.extend(self.pool_space(pool).await?.check_usage(pool, fix));
+            self.inspect_mounted(volume, "write to", gantry_host::check_writable).await
+        })
+    }
+
+    fn pool_space<'a>(
+        &'a self,
+        pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async { self.inspect_mounted(volume_of(pool)?, "measure", measure_space).await })
     }
 
     fn create<'a>(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::config::disks::DiskProblem;
+use gantry_model::config::disks::{DiskProblem, StoragePool};
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::ids::DiskUuid;
 use gantry_model::rpc::calls::{DiskCreate, DiskRename, Recovery};
@@ -83,14 +83,17 @@ impl Storage for ProviderRouter {
     fn check_health<'a>(
         &'a self,
         check: &'a HealthCheck,
-        pool: &'a str,
+        pool: &'a StoragePool,
         report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
-        self.by_name(pool).check_health(check, pool, report)
+        self.by_name(pool.name()).check_health(check, pool, report)
     }
 
-    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        self.by_name(pool).pool_space(pool)
+    fn pool_space<'a>(
+        &'a self,
+        pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        self.by_name(pool.name()).pool_space(pool)
     }
 
     fn create<'a>(

@@ -4,7 +4,10 @@
 //! copying an image, use the kernel client even if the hypervisor connects through librbd.
 
 mod fence;
+mod health;
 mod layering;
+mod pool;
+mod space;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,13 +15,17 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, CommandRunner, Device, RbdImage};
+use gantry_model::config::disks::{RbdPool, StoragePool};
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::ids::SnapshotUuid;
 use gantry_model::rpc::calls::{DiskCreate, Recovery};
 use gantry_model::units::MiB;
+use gantry_model::verify::{HealthCheck, HealthReport};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use self::pool::CephPool;
+use self::space::RecentSpace;
 use crate::content::discard::discard;
 use crate::contract::checkpoints::{CHECKPOINT_PREFIX, DiskCheckpoints};
 use crate::contract::grow::Grow;
@@ -31,18 +38,8 @@ use crate::error::StorageError;
 
 type StorageFuture<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
-const RBD: &str = "/usr/bin/rbd";
-
-/// Without these options, `rbd` waits forever for an unresponsive cluster. Shorter timeouts fail
-/// jobs while the monitors elect a leader; longer ones exceed the node's time to answer a query.
-const TIMEOUT_OPTIONS: [&str; 3] =
-    ["--client_mount_timeout=20", "--rados_mon_op_timeout=20", "--rados_osd_op_timeout=60"];
-
-/// How long a command may take. Removing a large image takes minutes.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-
 /// How long a rollback may take, and how often it reports progress. A rollback visits every object
-/// of the image. [`TIMEOUT_OPTIONS`] ends one that hangs.
+/// of the image. The timeouts of Ceph's client end one that hangs.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 const ROLLBACK_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -55,23 +52,24 @@ const UNMAP_RETRIES: u32 = 10;
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The exit statuses of `rbd` are errno values.
+const EXIT_NOT_PERMITTED: i32 = 1;
 const EXIT_NOT_FOUND: i32 = 2;
+const EXIT_ACCESS_DENIED: i32 = 13;
 const EXIT_BUSY: i32 = 16;
+const EXIT_INVALID: i32 = 22;
 const EXIT_HAS_SNAPSHOTS: i32 = 39;
 const EXIT_TIMED_OUT: i32 = 110;
 
 /// The images of the Ceph cluster that this machine is a client of.
-pub struct RbdStorage(Arc<dyn CommandRunner>);
+pub struct RbdStorage {
+    runner: Arc<dyn CommandRunner>,
+    recent_space: RecentSpace,
+}
 
 /// Runs `rbd` commands on one image.
 struct Image<'a> {
-    runner: &'a dyn CommandRunner,
-    pool: &'a str,
-    namespace: &'a str,
+    pool: CephPool<'a>,
     name: &'a str,
-    user: &'a str,
-    /// The path of Ceph's configuration file. Empty for the default.
-    conf: &'a str,
 }
 
 #[derive(Deserialize)]
@@ -102,6 +100,16 @@ struct Mapping {
 
 fn exit_code(error: &CommandError) -> Option<i32> {
     if let CommandError::Failed { status, .. } = error { status.code() } else { None }
+}
+
+fn stderr_contains(error: &CommandError, text: &str) -> bool {
+    matches!(error, CommandError::Failed { stderr_tail, .. } if stderr_tail.contains(text))
+}
+
+/// Whether a mapping has failed because `ceph.conf` names only addresses of messenger 1, or because
+/// the kernel is older than 5.11.
+fn lacks_messenger_2(error: &CommandError) -> bool {
+    stderr_contains(error, "ms_mode") || exit_code(error) == Some(EXIT_INVALID)
 }
 
 /// Returns the size in bytes of an image that backs a disk of another template.
@@ -144,7 +152,7 @@ pub(crate) async fn unmap(
 impl<'a> Image<'a> {
     fn external(runner: &'a dyn CommandRunner, image: &'a RbdImage) -> Self {
         let RbdImage { pool, namespace, name, user, conf } = image;
-        Self { runner, pool, namespace, name, user, conf }
+        Self { pool: CephPool { runner, name: pool, namespace, user, conf }, name }
     }
 
     async fn query<T: DeserializeOwned>(
@@ -155,45 +163,31 @@ impl<'a> Image<'a> {
         self.run_json(self.image_command(&[subcommand])).await.map_err(self.tool_error(attempt))
     }
 
-    fn command(&self, args: &[&str]) -> Command {
-        let user = (!self.user.is_empty()).then(|| format!("--id={}", self.user));
-        let conf = (!self.conf.is_empty()).then(|| format!("--conf={}", self.conf));
-        Command::new(RBD)
-            .args(user)
-            .args(conf)
-            .args(TIMEOUT_OPTIONS)
-            .args(args)
-            .timeout(COMMAND_TIMEOUT)
-    }
-
     /// Passes each value as `--key=value`, so that it cannot be mistaken for an option.
     fn image_command(&self, args: &[&str]) -> Command {
-        let values = [("pool", self.pool), ("namespace", self.namespace), ("image", self.name)];
+        let pool = &self.pool;
+        let values = [("pool", pool.name), ("namespace", pool.namespace), ("image", self.name)];
         let present = values.into_iter().filter(|(_, value)| !value.is_empty());
-        self.command(args).args(present.map(|(key, value)| format!("--{key}={value}")))
+        pool.rbd(args).args(present.map(|(key, value)| format!("--{key}={value}")))
     }
 
     fn tool_error(&self, attempt: &'static str) -> impl Fn(CommandError) -> StorageError + '_ {
         move |source| {
-            let hint = match (&source, exit_code(&source)) {
-                (CommandError::NotFound { .. }, _) => "; install the package ceph-common",
-                (CommandError::TimedOut { .. }, _) | (_, Some(EXIT_TIMED_OUT)) => {
-                    ", because Ceph does not answer; see `ceph health detail`"
-                }
-                (_, Some(EXIT_BUSY)) => ", which is in use; `rbd status` names its clients",
-                _ => "",
-            };
-            let program = "rbd".into();
-            let name = format!("image {}/{}", self.pool, self.name);
-            StorageError::Tool { program, attempt, name, hint, source: source.into() }
+            let name = format!("image {}/{}", self.pool.name, self.name);
+            pool::tool_error("rbd", attempt, name, source)
         }
     }
 
+    /// Like [`Self::tool_error`], for a command that writes, which a full pool would hold back.
+    async fn write_error(&self, attempt: &'static str, error: CommandError) -> StorageError {
+        if pool::has_timed_out_on_osds(&error) && self.pool.is_full().await {
+            return StorageError::CephPoolFull { pool: self.pool.name.to_owned() };
+        }
+        self.tool_error(attempt)(error)
+    }
+
     async fn run_json<T: DeserializeOwned>(&self, command: Command) -> Result<T, CommandError> {
-        let command_line = command.line();
-        let output = self.runner.run(command.arg("--format=json")).await?;
-        serde_json::from_slice(&output.stdout)
-            .map_err(|error| CommandError::Lost { command_line, source: error.into() })
+        self.pool.run_json(command).await
     }
 
     async fn run(&self, attempt: &'static str, command: Command) -> Result<(), StorageError> {
@@ -206,15 +200,18 @@ impl<'a> Image<'a> {
         attempt: &'static str,
         command: Command,
     ) -> Result<(), StorageError> {
-        let mut outcome = self.runner.run(command.clone()).await;
+        let mut outcome = self.pool.runner.run(command.clone()).await;
         for _ in 0..n_retries {
             if outcome.as_ref().err().and_then(exit_code) != Some(EXIT_BUSY) {
                 break;
             }
             tokio::time::sleep(BUSY_RETRY_DELAY).await;
-            outcome = self.runner.run(command.clone()).await;
+            outcome = self.pool.runner.run(command.clone()).await;
         }
-        outcome.map(drop).map_err(self.tool_error(attempt))
+        match outcome {
+            Ok(_) => Ok(()),
+            Err(error) => Err(self.write_error(attempt, error).await),
+        }
     }
 
     async fn query_size(&self) -> Result<Option<u64>, StorageError> {
@@ -223,8 +220,7 @@ impl<'a> Image<'a> {
             Err(error) => error,
         };
         // A missing pool or configuration has the same status, and says nothing about the image.
-        let is_image_error = matches!(&error, CommandError::Failed { stderr_tail, .. }
-            if stderr_tail.contains("error opening image"));
+        let is_image_error = stderr_contains(&error, "error opening image");
         match exit_code(&error) {
             Some(EXIT_NOT_FOUND) if is_image_error => Ok(None),
             _ => Err(self.tool_error("look for")(error)),
@@ -233,11 +229,11 @@ impl<'a> Image<'a> {
 
     /// Lists the mappings of the image (whose `snap` is `-`) and of its snapshots.
     async fn list_mappings(&self) -> Result<Vec<Mapping>, StorageError> {
-        let mappings = self.run_json::<Vec<Mapping>>(self.command(&["device", "list"])).await;
+        let mappings = self.run_json::<Vec<Mapping>>(self.pool.rbd(&["device", "list"])).await;
         let mut mappings = mappings.map_err(self.tool_error("find the device of"))?;
         mappings.retain(|mapping| {
             (&*mapping.pool, &*mapping.namespace, &*mapping.name)
-                == (self.pool, self.namespace, self.name)
+                == (self.pool.name, self.pool.namespace, self.name)
         });
         Ok(mappings)
     }
@@ -248,12 +244,28 @@ impl<'a> Image<'a> {
         if let Some(found) = self.list_mappings().await?.into_iter().find(is_match) {
             return Ok(found.device);
         }
-        // `noshare` gives the mapping its own client, so blocklisting it spares other images.
-        let map = self
-            .image_command(&["device", "map", "--options=noshare"])
-            .args(flags)
-            .args(snapshot.map(|name| format!("--snap={name}")));
-        Ok(self.runner.run(map).await.map_err(self.tool_error("map"))?.text().trim().into())
+        let run_map = |options: &str| {
+            // `noshare` gives the mapping its own client, so blocklisting it spares other images.
+            let map = self
+                .image_command(&["device", "map", &format!("--options=noshare{options}")])
+                .args(flags)
+                .args(snapshot.map(|name| format!("--snap={name}")));
+            self.pool.runner.run(map)
+        };
+        // The kernel uses messenger 1 unless it is told otherwise, and a cluster may have turned
+        // that off. An operator's choice wins, because it may demand encryption.
+        let mapped = if self.pool.read_settings().await?.chooses_messenger() {
+            run_map("").await
+        } else {
+            match run_map(",ms_mode=prefer-crc").await {
+                Err(error) if lacks_messenger_2(&error) => run_map("").await,
+                mapped => mapped,
+            }
+        };
+        match mapped {
+            Ok(output) => Ok(output.text().trim().into()),
+            Err(error) => Err(self.write_error("map", error).await),
+        }
     }
 
     fn snapshot_command(&self, subcommand: &str, id: impl std::fmt::Display) -> Command {
@@ -277,7 +289,7 @@ impl<'a> Image<'a> {
         for mapping in
             self.list_mappings().await?.into_iter().filter(|mapping| is_selected(&mapping.snap))
         {
-            let unmap = self.command(&["device", "unmap"]).arg(mapping.device);
+            let unmap = self.pool.rbd(&["device", "unmap"]).arg(mapping.device);
             self.run_with_retries(UNMAP_RETRIES, "unmap", unmap).await?;
         }
         Ok(())
@@ -288,7 +300,7 @@ impl RbdStorage {
     /// Creates a backend that runs Ceph commands with `runner`.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
-        Self(runner)
+        Self { runner, recent_space: RecentSpace::default() }
     }
 
     fn image<'a>(&'a self, disk: &'a Volume) -> Result<Image<'a>, StorageError> {
@@ -298,7 +310,15 @@ impl RbdStorage {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        Ok(Image { runner: &*self.0, pool, namespace, name, user, conf: "" })
+        let pool = CephPool { runner: &*self.runner, name: pool, namespace, user, conf: "" };
+        Ok(Image { pool, name })
+    }
+
+    fn pool<'a>(&'a self, pool: &'a StoragePool) -> Result<CephPool<'a>, StorageError> {
+        let StoragePool::Rbd(RbdPool { name, namespace, user }) = pool else {
+            return Err(StorageError::wrong_pool(DiskTemplate::Rbd, pool));
+        };
+        Ok(CephPool { runner: &*self.runner, name, namespace, user, conf: "" })
     }
 }
 
@@ -325,8 +345,24 @@ impl Storage for RbdStorage {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        Box::pin(async { Ok(PoolSpace::UNLIMITED) })
+    fn check_health<'a>(
+        &'a self,
+        _check: &'a HealthCheck,
+        pool: &'a StoragePool,
+        report: &'a mut HealthReport,
+    ) -> StorageFuture<'a> {
+        Box::pin(async { health::check(&self.pool(pool)?, pool, &mut report.problems).await })
+    }
+
+    fn pool_space<'a>(&'a self, pool: &'a StoragePool) -> StorageFuture<'a, PoolSpace> {
+        Box::pin(async {
+            if let Some(space) = self.recent_space.get(pool) {
+                return Ok(space);
+            }
+            let space = self.pool(pool)?.measure().await?.unwrap_or(PoolSpace::UNLIMITED);
+            self.recent_space.set(pool, space);
+            Ok(space)
+        })
     }
 
     fn create<'a>(
@@ -413,7 +449,7 @@ impl Storage for RbdStorage {
     fn attach_reader<'a>(&'a self, disk: &'a Volume) -> StorageFuture<'a, Device> {
         Box::pin(async {
             match self.attach_for_guest(disk).await? {
-                Device::Rbd(image) => map_read_only(&*self.0, &image).await,
+                Device::Rbd(image) => map_read_only(&*self.runner, &image).await,
                 device => Ok(device),
             }
         })
@@ -437,7 +473,7 @@ impl Storage for RbdStorage {
         size: MiB,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async move {
-            discard(&*self.0, &self.attach(disk).await?, offset, size).await;
+            discard(&*self.runner, &self.attach(disk).await?, offset, size).await;
             self.detach(disk).await
         })
     }
@@ -486,7 +522,7 @@ impl UserSnapshots for RbdStorage {
         Box::pin(async move {
             let image = self.image(disk)?;
             if !image.has_snapshot(id).await? {
-                let location = format!("snapshot {}/{}@{id}", image.pool, image.name);
+                let location = format!("snapshot {}/{}@{id}", image.pool.name, image.name);
                 return Err(StorageError::SnapshotMissing { index: disk.index, location });
             }
             // Unmap, or the kernel would keep stale blocks cached. This fails for an open device.

@@ -21,7 +21,7 @@ use gantry_model::params::{
 };
 use gantry_model::units::Timestamp;
 use gantry_runtime::Platform;
-use gantry_storage::{LvmStorage, SharedMarker, Storage as _, StorageError};
+use gantry_storage::{LvmStorage, SharedMarker, StorageError};
 use gantry_wire::Role;
 
 use crate::error::DaemonError;
@@ -193,7 +193,7 @@ async fn check_volume_group(options: &InitOptions) -> Result<(), DaemonError> {
         .filter(|_| options.enabled_disk_templates.iter().any(|template| template.is_on_lvm()));
     let Some(group) = required else { return Ok(()) };
     let lvm = LvmStorage::new(Arc::new(RealRunner));
-    match lvm.pool_space(group).await {
+    match lvm.group_space(group).await {
         Ok(_) => Ok(()),
         Err(StorageError::NoGroup { .. }) => Err(DaemonError::Input(format!(
             "there is no volume group {group} on this node; create it with vgcreate, or name \

@@ -19,10 +19,15 @@ pub enum StorageKind {
     LvmPv,
     /// Volume groups.
     LvmVg,
+    /// Pools of a Ceph cluster.
+    Rados,
+    /// Gluster volumes.
+    Gluster,
 }
 
 impl StorageKind {
-    pub const ALL: [Self; 4] = [Self::File, Self::SharedFile, Self::LvmPv, Self::LvmVg];
+    pub const ALL: [Self; 6] =
+        [Self::File, Self::SharedFile, Self::LvmPv, Self::LvmVg, Self::Rados, Self::Gluster];
 
     /// Ganeti's name for the storage type.
     #[must_use]
@@ -32,6 +37,8 @@ impl StorageKind {
             Self::SharedFile => "sharedfile",
             Self::LvmPv => "lvm-pv",
             Self::LvmVg => "lvm-vg",
+            Self::Rados => "rados",
+            Self::Gluster => "gluster",
         }
     }
 
@@ -47,6 +54,8 @@ impl StorageKind {
         match template {
             DiskTemplate::File => Some(Self::File),
             DiskTemplate::SharedFile => Some(Self::SharedFile),
+            DiskTemplate::Rbd => Some(Self::Rados),
+            DiskTemplate::Gluster => Some(Self::Gluster),
             other => other.is_on_lvm().then_some(Self::LvmVg),
         }
     }
@@ -58,6 +67,8 @@ impl StorageKind {
             Self::File => DiskTemplate::File,
             Self::SharedFile => DiskTemplate::SharedFile,
             Self::LvmPv | Self::LvmVg => DiskTemplate::Plain,
+            Self::Rados => DiskTemplate::Rbd,
+            Self::Gluster => DiskTemplate::Gluster,
         }
     }
 }
@@ -112,7 +123,7 @@ impl ProviderReport {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StorageUnit {
-    /// A directory, a device or a volume group.
+    /// A directory, a device, a volume group, a Ceph pool or a Gluster volume.
     pub name: String,
     pub size: MiB,
     pub used: MiB,

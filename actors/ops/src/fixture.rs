@@ -459,7 +459,7 @@ impl Fixture {
             FactQuery::NetworkSurvey { .. } => {
                 Fact::NetworkSurvey(Box::new(self.surveys.get(&node).cloned().unwrap_or_default()))
             }
-            FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
+            FactQuery::StorageUnits { .. } => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
             FactQuery::Exports => Fact::Exports(self.nodes.exports_on(node)),

@@ -2,6 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use gantry_model::storage_units::{StorageUnit, VolumeDetails, VolumeReport};
+use gantry_model::verify::Problem;
 
 use crate::error::StorageError;
 
@@ -15,6 +16,15 @@ pub trait VolumeGroups: Send + Sync {
         &self,
         devices: Vec<String>,
     ) -> BoxFuture<'_, Result<Vec<String>, StorageError>>;
+
+    /// Finds the RAID arrays and multipath devices below a group that have lost their redundancy.
+    ///
+    /// # Errors
+    /// Fails if a tool cannot list the devices or their state.
+    fn check_devices<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Problem>, StorageError>>;
 
     /// Lists the physical volumes.
     ///

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, Device};
-use gantry_model::config::disks::DiskProblem;
+use gantry_model::config::disks::{DiskProblem, StoragePool};
 use gantry_model::config::{DiskTemplate, MirrorRole, MirrorState, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
@@ -150,7 +150,7 @@ impl Storage for DrbdStorage {
     fn check_health<'a>(
         &'a self,
         check: &'a HealthCheck,
-        pool: &'a str,
+        pool: &'a StoragePool,
         report: &'a mut HealthReport,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
@@ -159,7 +159,10 @@ impl Storage for DrbdStorage {
         })
     }
 
-    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+    fn pool_space<'a>(
+        &'a self,
+        pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
         self.lvm.pool_space(pool)
     }
 

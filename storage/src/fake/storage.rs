@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Device, ImagePaths, run_blocking};
+use gantry_model::config::disks::StoragePool;
 use gantry_model::config::{DiskLocation, DiskTemplate, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
@@ -175,6 +176,11 @@ impl FakeStorage {
         })
         .await?;
         Ok(allocated_space(&Volume { size: size.max(found.size), ..disk.clone() }))
+    }
+
+    async fn measure(&self) -> Result<PoolSpace, StorageError> {
+        let free = self.free_space().await?;
+        Ok(PoolSpace::new(self.store.capacity(), free))
     }
 
     async fn free_space(&self) -> Result<MiB, StorageError> {
@@ -510,14 +516,14 @@ impl Storage for FakeStorage {
     }
 
     fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
-        Box::pin(async { Ok(vec![(String::new(), self.pool_space("").await?)]) })
+        Box::pin(async { Ok(vec![(String::new(), self.measure().await?)]) })
     }
 
-    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        Box::pin(async {
-            let free = self.free_space().await?;
-            Ok(PoolSpace::new(self.store.capacity(), free))
-        })
+    fn pool_space<'a>(
+        &'a self,
+        _pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(self.measure())
     }
 
     fn create<'a>(

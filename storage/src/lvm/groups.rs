@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::future::BoxFuture;
 use gantry_model::storage_units::{StorageUnit, VolumeDetails, VolumeReport};
 use gantry_model::units::MiB;
+use gantry_model::verify::Problem;
 
 use super::LvmStorage;
 use super::report::{LogicalVolume, PhysicalVolume};
@@ -24,6 +25,18 @@ impl VolumeGroups for LvmStorage {
                 .map_err(super::tools::lvm_error("read", &"its configuration"))?;
             devices.retain(|device| settings.scans(device));
             Ok(devices)
+        })
+    }
+
+    fn check_devices<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Problem>, StorageError>> {
+        Box::pin(async move {
+            let mut devices = self.tools.list_physical_volumes().await?;
+            devices.retain(|device| device.vg_name == group && !device.pv_missing);
+            let paths = devices.iter().map(|device| device.pv_name.as_str());
+            super::devices::find_problems(&*self.tools.runner, group, paths.collect()).await
         })
     }
 

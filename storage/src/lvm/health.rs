@@ -54,8 +54,50 @@ pub(super) fn find_disk_problems(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, Di
         }
         let pool_name = (&volume.vg_name, &volume.pool_lv);
         let pool = pools.iter().find(|pool| (&pool.vg_name, &pool.lv_name) == pool_name)?;
-        let percent = pool.data_percent.max(pool.metadata_percent);
-        (percent >= NEARLY_FULL_PERCENT).then_some((disk, DiskProblem::PoolFull { percent }))
+        Some((disk, find_pool_problem(pool)?))
     };
     volumes.iter().filter_map(problem).collect()
+}
+
+fn find_pool_problem(pool: &LogicalVolume) -> Option<DiskProblem> {
+    if pool.lv_health_status == "failed" {
+        return Some(DiskProblem::Failed);
+    }
+    let percent = pool.data_percent.max(pool.metadata_percent);
+    if percent < NEARLY_FULL_PERCENT {
+        None
+    } else if pool.metadata_percent > pool.data_percent {
+        Some(DiskProblem::PoolMetadataFull { percent })
+    } else {
+        Some(DiskProblem::PoolFull { percent })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problem_of(data_percent: u8, metadata_percent: u8, status: &str) -> Option<DiskProblem> {
+        let lv_health_status = status.to_owned();
+        let pool = LogicalVolume::default();
+        find_pool_problem(&LogicalVolume {
+            data_percent,
+            metadata_percent,
+            lv_health_status,
+            ..pool
+        })
+    }
+
+    #[test]
+    fn the_fuller_part_of_a_pool_is_reported() {
+        assert_eq!(problem_of(79, 79, ""), None);
+        assert_eq!(problem_of(90, 85, ""), Some(DiskProblem::PoolFull { percent: 90 }));
+        let full = problem_of(3, 100, "metadata_read_only");
+        assert_eq!(full, Some(DiskProblem::PoolMetadataFull { percent: 100 }));
+    }
+
+    #[test]
+    fn a_failed_pool_does_not_count_as_empty() {
+        assert_eq!(problem_of(0, 0, "failed"), Some(DiskProblem::Failed));
+    }
 }

@@ -4,6 +4,7 @@
 //! volume is tagged with the name of its instance, to help the administrator.
 
 mod delta;
+mod devices;
 mod exclusive;
 mod filter;
 mod groups;
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, Device};
-use gantry_model::config::disks::DiskProblem;
+use gantry_model::config::disks::{DiskProblem, StoragePool};
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
@@ -75,6 +76,14 @@ impl LvmStorage {
             allocation_lock: tokio::sync::Mutex::default(),
             scan_lock: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Measures a volume group.
+    ///
+    /// # Errors
+    /// `NoGroup` if it does not exist, and `Lvm` if LVM fails.
+    pub async fn group_space(&self, group: &str) -> Result<PoolSpace, StorageError> {
+        Ok(self.tools.require_group(group).await?.space)
     }
 
     fn cached_pools(&self) -> Option<Vec<(String, PoolSpace)>> {
@@ -293,8 +302,11 @@ impl Storage for LvmStorage {
         Box::pin(async { Ok(health::find_disk_problems(&self.cached_volumes().await?)) })
     }
 
-    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        Box::pin(async { Ok(self.tools.require_group(pool).await?.space) })
+    fn pool_space<'a>(
+        &'a self,
+        pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(self.group_space(pool.name()))
     }
 
     fn create<'a>(

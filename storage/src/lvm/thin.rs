@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::config::disks::THIN_POOL;
+use gantry_model::config::disks::{StoragePool, THIN_POOL};
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::ids::SnapshotUuid;
 use gantry_model::rpc::calls::{DiskCreate, Recovery};
@@ -37,8 +37,11 @@ pub struct ThinStorage(Arc<LvmStorage>);
 fn space_of(pool: &LogicalVolume) -> PoolSpace {
     let total = MiB::from_bytes_floor(pool.lv_size);
     let free_percent = USAGE_PERCENT_MAX.saturating_sub(pool.data_percent.into());
+    // A pool that has failed reports no usage at all.
+    let is_writable = !["failed", "metadata_read_only"].contains(&pool.lv_health_status.as_str());
     let has_metadata_space = u64::from(pool.metadata_percent) < USAGE_PERCENT_MAX;
-    PoolSpace::new(total, MiB(if has_metadata_space { total.0 * free_percent / 100 } else { 0 }))
+    let takes_disks = is_writable && has_metadata_space;
+    PoolSpace::new(total, MiB(if takes_disks { total.0 * free_percent / 100 } else { 0 }))
 }
 
 impl ThinStorage {
@@ -110,8 +113,11 @@ impl Storage for ThinStorage {
         })
     }
 
-    fn pool_space<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
-        Box::pin(async { Ok(space_of(&self.prepare_pool(pool).await?)) })
+    fn pool_space<'a>(
+        &'a self,
+        pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+        Box::pin(async { Ok(space_of(&self.prepare_pool(pool.name()).await?)) })
     }
 
     fn create<'a>(

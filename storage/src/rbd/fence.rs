@@ -4,9 +4,7 @@
 //! So the addresses of a guest's clients are stored in the image's metadata.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use gantry_host::Command;
 use gantry_model::config::Volume;
 use serde::Deserialize;
 
@@ -14,8 +12,6 @@ use super::{EXIT_NOT_FOUND, Image, RbdStorage, StorageFuture, exit_code};
 use crate::contract::fence::Fence;
 use crate::error::StorageError;
 
-const CEPH: &str = "/usr/bin/ceph";
-const CEPH_TIMEOUT: Duration = Duration::from_secs(120);
 const CLIENTS_KEY: &str = "gantry.clients";
 
 /// How long a blocklist entry lasts: ten years instead of Ceph's default of one hour. An entry
@@ -46,6 +42,7 @@ impl Image<'_> {
     async fn list_all_clients(&self) -> Result<BTreeSet<String>, StorageError> {
         let failed = self.tool_error("list the clients of");
         let recorded = match self
+            .pool
             .runner
             .run(self.image_command(&["image-meta", "get"]).arg(CLIENTS_KEY))
             .await
@@ -65,26 +62,16 @@ impl Image<'_> {
     /// Removes the recorded clients, if there are any.
     pub(super) async fn forget_clients(&self) -> Result<(), StorageError> {
         let remove = self.image_command(&["image-meta", "remove"]).arg(CLIENTS_KEY);
-        match self.runner.run(remove).await {
+        match self.pool.runner.run(remove).await {
             Err(error) if exit_code(&error) == Some(EXIT_NOT_FOUND) => Ok(()),
             removed => removed.map(drop).map_err(self.tool_error("forget the clients of")),
         }
     }
 
     async fn blocklist(&self, address: &str) -> Result<(), StorageError> {
-        let user = (!self.user.is_empty()).then(|| format!("--id={}", self.user));
-        let command = Command::new(CEPH).args(user).args([
-            "osd",
-            "blocklist",
-            "add",
-            address,
-            BLOCKLIST_SECONDS,
-        ]);
-        self.runner
-            .run(command.timeout(CEPH_TIMEOUT))
-            .await
-            .map(drop)
-            .map_err(self.tool_error("blocklist a client of"))
+        let command = self.pool.ceph(&["osd", "blocklist", "add", address, BLOCKLIST_SECONDS]);
+        let added = self.pool.runner.run(command).await;
+        added.map(drop).map_err(self.tool_error("blocklist a client of"))
     }
 }
 

@@ -20,7 +20,8 @@ impl Image<'_> {
     /// A clone never becomes a parent: each layer slows reads down, and the kernel maps at most 16.
     /// The clients of another pool or namespace may not be allowed to read this image.
     pub(super) async fn can_be_parent_of(&self, child: &Image<'_>) -> Result<bool, StorageError> {
-        if (self.pool, self.namespace, self.user) != (child.pool, child.namespace, child.user) {
+        let [ours, theirs] = [&self.pool, &child.pool];
+        if (ours.name, ours.namespace, ours.user) != (theirs.name, theirs.namespace, theirs.user) {
             return Ok(false);
         }
         let info: LayeringInfo = self.query("info", "look for").await?;
@@ -33,12 +34,12 @@ impl Image<'_> {
         id: SnapshotUuid,
         child: &Image<'_>,
     ) -> Result<(), StorageError> {
-        let namespace =
-            (!child.namespace.is_empty()).then(|| format!("--dest-namespace={}", child.namespace));
+        let namespace = child.pool.namespace;
+        let namespace = (!namespace.is_empty()).then(|| format!("--dest-namespace={namespace}"));
         let command = self
             .image_command(&["clone", "--rbd-default-clone-format=2"])
             .arg(format!("--snap={id}"))
-            .arg(format!("--dest-pool={}", child.pool))
+            .arg(format!("--dest-pool={}", child.pool.name))
             .args(namespace)
             .arg(format!("--dest={}", child.name));
         self.run("clone", command).await?;

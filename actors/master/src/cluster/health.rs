@@ -329,6 +329,7 @@ fn suspect_nodes(state: &ClusterState, parts: &[VerifyReportPart]) -> BTreeSet<N
                 Code::NodeOs
                 | Code::NodeDrbdVersion
                 | Code::GroupDifferentPvSize
+                | Code::GroupStorage
                 | Code::ClusterClientCert => {
                     nodes.extend(
                         part.nodes.iter().filter_map(|(name, _)| state.node_names.get(name)),

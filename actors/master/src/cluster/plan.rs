@@ -256,7 +256,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
         | FactQuery::DiskCapacity(_)
         | FactQuery::HealthCheck(_)
         | FactQuery::NetworkSurvey { .. }
-        | FactQuery::StorageUnits(_)
+        | FactQuery::StorageUnits { .. }
         | FactQuery::Volumes
         | FactQuery::Providers
         | FactQuery::OsDefinitions

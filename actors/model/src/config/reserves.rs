@@ -22,8 +22,8 @@ impl Reserves<'_> {
     pub fn apply_to_fact(self, query: &FactQuery, fact: &mut Fact) {
         match (query, fact) {
             (_, Fact::Node(info)) => self.apply_to_info(info),
-            (FactQuery::FreeSpace { template, pool, .. }, Fact::FreeSpace { free }) => {
-                self.apply_to_space(*template, pool, free);
+            (FactQuery::FreeSpace { pool, .. }, Fact::FreeSpace { free }) => {
+                self.apply_to_space(pool.template(), pool.name(), free);
             }
             (FactQuery::DiskCapacity(disk), Fact::DiskCapacity(capacity)) => {
                 self.apply_to_space(disk.template(), disk.location.pool(), &mut capacity.free);

@@ -120,7 +120,7 @@ fields! {
     OobAction: "health, power-cycle, power-off, power-on or power-status", such as "power-on";
     crate::params::GuestProfile: "linux or windows", such as "linux";
     HypervisorKind: "the name of a hypervisor", such as "kvm";
-    StorageKind: "file, sharedfile, lvm-pv or lvm-vg", such as "lvm-vg";
+    StorageKind: "file, sharedfile, lvm-pv, lvm-vg, rados or gluster", such as "lvm-vg";
     RawHvParams: "an object of parameters", such as {}, else Self::default();
     BackendOverrides: "an object of backend parameters", such as {}, else Self::default();
     SettingChanges: "an object, each value text", such as { "notes": "a" };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::backups::{BackupId, BackupInfo, PruneSelection, Repository};
 use crate::config::description::FoundBackup;
-use crate::config::disks::DiskTemplate;
+use crate::config::disks::StoragePool;
 use crate::config::exports::FoundExport;
 use crate::config::os::OsDefinition;
 use crate::config::private_network::NodePort;
@@ -74,9 +74,7 @@ pub enum FactQuery {
     DiskCapacity(Box<Volume>),
     /// Whether the node can create disks in this pool, and how much space is free.
     FreeSpace {
-        template: DiskTemplate,
-        /// A directory or a volume group.
-        pool: String,
+        pool: StoragePool,
         /// If the last measurement found at least this much free space, the node may reuse it.
         enough: Option<MiB>,
     },
@@ -85,7 +83,11 @@ pub enum FactQuery {
     /// What a private network would meet on the node, whose daemon listens at `host`.
     NetworkSurvey { host: String },
     /// The node's storage units of this kind.
-    StorageUnits(StorageKind),
+    StorageUnits {
+        kind: StorageKind,
+        /// The pools to list if they are in a storage cluster. A node finds the others itself.
+        pools: Vec<StoragePool>,
+    },
     /// The node's logical volumes, including those that are not instance disks.
     Volumes,
     /// The node's external storage providers, including unusable ones.
@@ -163,7 +165,7 @@ impl FactQuery {
             Self::Mirror(_) => "inspect a disk replica",
             Self::DiskCapacity(_)
             | Self::FreeSpace { .. }
-            | Self::StorageUnits(_)
+            | Self::StorageUnits { .. }
             | Self::Volumes
             | Self::Providers => "query its storage",
             Self::HealthCheck(_) => "examine itself",
@@ -279,10 +281,17 @@ pub enum Fact {
 }
 
 /// A [`FactQuery`] whose answer has the type `T`.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct TypedQuery<T> {
     query: FactQuery,
     read: fn(&Fact) -> Option<&T>,
+}
+
+// A derived implementation would need `T: Clone`.
+impl<T> Clone for TypedQuery<T> {
+    fn clone(&self) -> Self {
+        Self { query: self.query.clone(), read: self.read }
+    }
 }
 
 impl<T> TypedQuery<T> {
@@ -348,21 +357,21 @@ typed_queries! {
     disk_capacity(disk: Volume) -> DiskCapacity
         = FactQuery::DiskCapacity(Box::new(disk)), Fact::DiskCapacity(space) => space;
     /// [`FactQuery::FreeSpace`]; the answer is the free space.
-    free_space(template: DiskTemplate, pool: &str) -> MiB
-        = FactQuery::FreeSpace { template, pool: pool.to_owned(), enough: None },
+    free_space(pool: &StoragePool) -> MiB
+        = FactQuery::FreeSpace { pool: pool.clone(), enough: None },
         Fact::FreeSpace { free } => free;
     /// [`FactQuery::FreeSpace`], which may reuse an earlier measurement of at least `size`. Use
     /// it in jobs that roll back if the space has been taken since.
-    free_space_for(template: DiskTemplate, pool: &str, size: MiB) -> MiB
-        = FactQuery::FreeSpace { template, pool: pool.to_owned(), enough: Some(size) },
+    free_space_for(pool: &StoragePool, size: MiB) -> MiB
+        = FactQuery::FreeSpace { pool: pool.clone(), enough: Some(size) },
         Fact::FreeSpace { free } => free;
     /// [`FactQuery::NetworkSurvey`].
     network_survey(host: &str) -> NetworkSurvey
         = FactQuery::NetworkSurvey { host: host.to_owned() },
         Fact::NetworkSurvey(survey) => &**survey;
     /// [`FactQuery::StorageUnits`].
-    storage_units(kind: StorageKind) -> Vec<StorageUnit>
-        = FactQuery::StorageUnits(kind), Fact::StorageUnits(units) => units;
+    storage_units(kind: StorageKind, pools: Vec<StoragePool>) -> Vec<StorageUnit>
+        = FactQuery::StorageUnits { kind, pools }, Fact::StorageUnits(units) => units;
     /// [`FactQuery::Volumes`].
     volumes() -> Vec<VolumeReport> = FactQuery::Volumes, Fact::Volumes(volumes) => volumes;
     /// [`FactQuery::Providers`].

@@ -103,6 +103,8 @@ codes! {
     NodeFileStoragePathUnusable "ENODEFILESTORAGEPATHUNUSABLE" Node Nodes;
     NodeSharedFileStoragePathUnusable "ENODESHAREDFILESTORAGEPATHUNUSABLE" Node Nodes;
     NodeGlusterStoragePathUnusable "ENODEGLUSTERSTORAGEPATHUNUSABLE" Node Nodes;
+    NodeStorage "ENODESTORAGE" Node Nodes;
+    GroupStorage "EGROUPSTORAGE" Group Nodes;
     GroupDifferentPvSize "EGROUPDIFFERENTPVSIZE" Group Nodes;
     ExTags "EEXTAGS" Node Nodes;
     InstanceBadNode "EINSTANCEBADNODE" Instance Instances;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use self::codes::{Code, ObjectType, Section};
 pub use self::format::{ReportOptions, SkippableCheck, format_age};
 use crate::config::Volume;
-use crate::config::disks::DiskTemplate;
+use crate::config::disks::StoragePool;
 use crate::config::os::OsDefinition;
 use crate::ids::{DiskUuid, ImageUuid, NodeUuid};
 use crate::names::{GroupName, ImageName, NodeName};
@@ -28,8 +28,9 @@ pub struct HealthCheck {
     pub hypervisors: Vec<HypervisorKind>,
     /// The providers of the external hypervisor that the node's instances name.
     pub hypervisor_providers: BTreeSet<String>,
-    /// The directories and the volume group for new disks, and the storage providers in use.
-    pub pools: Vec<(DiskTemplate, String)>,
+    /// The pools for new disks, the storage providers in use, and the pools in storage clusters
+    /// that hold disks of the node's group.
+    pub pools: Vec<StoragePool>,
     /// The disks that must exist.
     pub disks: Vec<Volume>,
     /// The images of which the node must have a copy.

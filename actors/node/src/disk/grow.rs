@@ -29,7 +29,7 @@ pub(crate) async fn query_disk_capacity(env: &NodeEnv, disk: &Volume) -> Result<
     let storage = storage_of(env, disk, &attempted)?;
 
     let volume = storage.find(disk).await.map_err(to_fault)?;
-    let free = storage.pool_space(disk.location.pool()).await.map_err(to_fault)?.free;
+    let free = storage.pool_space(&disk.location.storage_pool()).await.map_err(to_fault)?.free;
     let mut size = volume.map(|volume| MiB::from_bytes_floor(volume.size_bytes));
     let has_fraction = volume.is_some_and(|volume| volume.size_bytes % MiB(1).bytes() != 0);
     if let Some(mirror) = storage.capabilities().mirror

@@ -1,8 +1,10 @@
 //! Handlers for listing and changing a node's storage as a whole.
 
+use std::collections::BTreeMap;
+
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_model::config::disks::DiskTemplate;
+use gantry_model::config::disks::{DiskTemplate, StoragePool};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, Recovery, StorageModify, StorageRepair};
 use gantry_model::rpc::facts::Fact;
@@ -18,24 +20,51 @@ fn require_volume_groups(storage: &dyn Storage) -> Result<&dyn VolumeGroups, Sto
     storage.capabilities().groups.ok_or(StorageError::NotRegistered(DiskTemplate::Plain))
 }
 
-async fn list_units(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, StorageError> {
+fn to_unit((name, PoolSpace { total, free, .. }): (String, PoolSpace)) -> StorageUnit {
+    let used = MiB(total.0.saturating_sub(free.0));
+    StorageUnit { name, size: total, used, free, allocatable: true }
+}
+
+async fn measure_pools(
+    storage: &dyn Storage,
+    pools: &[StoragePool],
+) -> Result<Vec<StorageUnit>, StorageError> {
+    let mut spaces = BTreeMap::new();
+    for pool in pools {
+        let space = storage.pool_space(pool).await?;
+        if space == PoolSpace::UNLIMITED {
+            let reason = format!("{pool} does not report its space; see `gnt-cluster verify`");
+            return Err(StorageError::NotSetUp { reason });
+        }
+        // The namespaces of a Ceph pool share its space.
+        spaces.insert(pool.name().to_owned(), space);
+    }
+    Ok(spaces.into_iter().map(to_unit).collect())
+}
+
+async fn list_units(
+    env: &NodeEnv,
+    kind: StorageKind,
+    pools: &[StoragePool],
+) -> Result<Vec<StorageUnit>, StorageError> {
     let storage = env.storage.get(kind.template())?;
     match kind {
         StorageKind::LvmPv => require_volume_groups(&*storage)?.list_physical_volumes().await,
         StorageKind::LvmVg => require_volume_groups(&*storage)?.list_groups().await,
         StorageKind::File | StorageKind::SharedFile => {
-            let unit = |(name, PoolSpace { total, free, .. }): (String, PoolSpace)| {
-                let used = MiB(total.0.saturating_sub(free.0));
-                StorageUnit { name, size: total, used, free, allocatable: true }
-            };
-            Ok(storage.list_pools().await?.into_iter().map(unit).collect())
+            Ok(storage.list_pools().await?.into_iter().map(to_unit).collect())
         }
+        StorageKind::Rados | StorageKind::Gluster => measure_pools(&*storage, pools).await,
     }
 }
 
-/// The storage units of one kind.
-pub(crate) async fn query_units(env: &NodeEnv, kind: StorageKind) -> Result<Fact, Fault> {
-    let units = list_units(env, kind).await;
+/// The storage units of one kind. `pools` names those that are in a storage cluster.
+pub(crate) async fn query_units(
+    env: &NodeEnv,
+    kind: StorageKind,
+    pools: &[StoragePool],
+) -> Result<Fact, Fault> {
+    let units = list_units(env, kind, pools).await;
     units.map(Fact::StorageUnits).map_err(|error| disk_fault(&error, "list storage units"))
 }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 use dns_lookup::AddrInfoHints;
 use gantry_backup::OpenRepository;
 use gantry_hv::{GuestMemory, KernelView, Resources};
+use gantry_model::config::disks::StoragePool;
 use gantry_model::config::{DiskTemplate, GuestSpec, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
@@ -140,9 +141,7 @@ async fn answer_query(sources: &FactSources, query: FactQuery, known_guests: Kno
             query_mirror_state(env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
         FactQuery::DiskCapacity(disk) => query_disk_capacity(env, disk).await,
-        FactQuery::FreeSpace { template, pool, enough } => {
-            query_free_space(env, *template, pool, *enough).await
-        }
+        FactQuery::FreeSpace { pool, enough } => query_free_space(env, pool, *enough).await,
         FactQuery::HealthCheck(request) => {
             // Boxed, because every query's future would otherwise be as large as this rare one.
             let found =
@@ -152,7 +151,7 @@ async fn answer_query(sources: &FactSources, query: FactQuery, known_guests: Kno
         FactQuery::NetworkSurvey { host } => {
             Box::pin(crate::network::private::survey(env, host)).await
         }
-        FactQuery::StorageUnits(kind) => query_units(env, *kind).await,
+        FactQuery::StorageUnits { kind, pools } => query_units(env, *kind, pools).await,
         FactQuery::Providers => crate::disk::units::query_providers(env).await,
         FactQuery::OsDefinitions => {
             crate::os_script::read_definitions(env).await.map(Fact::OsDefinitions)
@@ -381,10 +380,10 @@ async fn query_image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
 /// Returns the free space of a storage pool.
 async fn query_free_space(
     env: &NodeEnv,
-    template: DiskTemplate,
-    pool: &str,
+    pool: &StoragePool,
     enough: Option<MiB>,
 ) -> Result<Fact, Fault> {
+    let template = pool.template();
     let attempted = format!("check the free space in {pool}");
     let to_fault = |error| disk_fault(&error, &attempted);
     let storage = env.storage.get(template).map_err(to_fault)?;
@@ -392,7 +391,7 @@ async fn query_free_space(
     if let Some(enough) = enough.filter(|_| template == DiskTemplate::Plain) {
         let mut known = storage.list_pools().await.map_err(to_fault)?.into_iter();
         if let Some((_, capacity)) =
-            known.find(|(name, capacity)| name == pool && capacity.free >= enough)
+            known.find(|(name, capacity)| name == pool.name() && capacity.free >= enough)
         {
             return Ok(Fact::FreeSpace { free: capacity.free });
         }

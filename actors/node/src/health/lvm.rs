@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::config::disks::{DiskTemplate, THIN_POOL};
+use gantry_model::config::disks::{DiskTemplate, StoragePool, THIN_POOL};
 use gantry_model::config::{DiskLocation, Volume};
 use gantry_model::storage_units::VolumeReport;
 use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport, Problem};
@@ -30,7 +30,7 @@ pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut H
 }
 
 fn cluster_volume_group(check: &HealthCheck) -> Option<&str> {
-    check.pools.iter().find(|(template, _)| template.is_on_lvm()).map(|(_, group)| group.as_str())
+    check.pools.iter().find(|pool| pool.template().is_on_lvm()).map(StoragePool::name)
 }
 
 async fn list(
@@ -48,6 +48,9 @@ async fn list(
     }
     let scanned = groups.filter_scanned_devices(guest_devices(check)).await?;
     findings.problems.extend(check_filter(&scanned));
+    if let Some(group) = cluster_volume_group(check) {
+        findings.problems.extend(groups.check_devices(group).await?);
+    }
     groups.list_volumes().await
 }
 
@@ -136,7 +139,7 @@ mod tests {
             firmware: None,
             location: DiskLocation::from_logical_volume("vg".into(), "data".into()),
         };
-        let pools = vec![(DiskTemplate::Plain, "vg".into())];
+        let pools = vec![StoragePool::named(DiskTemplate::Plain, "vg")];
         let report = |&(group, name, size): &(&str, &str, u64)| VolumeReport {
             device: "/dev/sdb".into(),
             group: group.into(),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
 use gantry_model::config::Volume;
-use gantry_model::config::disks::DiskTemplate;
+use gantry_model::config::disks::{DiskTemplate, StoragePool};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::facts::HEALTH_CHECK_TIMEOUT;
 use gantry_model::units::MiB;
@@ -39,7 +39,7 @@ const STORAGE_TIMEOUT: Duration = HEALTH_CHECK_TIMEOUT.saturating_sub(Duration::
 /// Checks all backends at the same time, so that one that hangs does not hide the others' findings.
 async fn check_storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport {
     let mut templates = BTreeSet::from([DiskTemplate::Plain]);
-    templates.extend(check.pools.iter().map(|(template, _)| *template));
+    templates.extend(check.pools.iter().map(StoragePool::template));
     templates.extend(check.disks.iter().map(|disk| disk.template()));
     let check = Arc::new(check.clone());
     let parts = templates.into_iter().map(|template| check_backend(env, template, &check));
@@ -78,7 +78,10 @@ async fn check_backend(
     if let Ok(Ok(findings)) = tokio::time::timeout(STORAGE_TIMEOUT, answer).await {
         return findings;
     }
-    let problem = unresponsive_problem(template, "its pools and disks could not be checked");
+    let mut problem = unresponsive_problem(template, "its pools and disks could not be checked");
+    if template.is_in_storage_cluster() {
+        problem.code = Code::NodeStorage;
+    }
     let disks = check.disks.iter().filter(|disk| examining_backend(disk) == template);
     let disks = disks.map(|disk| (disk.uuid, DiskDefect::Unknown(problem.text.clone()))).collect();
     HealthReport { problems: vec![problem], disks, ..HealthReport::default() }
@@ -256,19 +259,27 @@ async fn check_pools(
     check: &HealthCheck,
     findings: &mut HealthReport,
 ) {
-    for (template, pool) in check.pools.iter().filter(|(template, _)| *template == backend) {
-        let examined = match env.storage_actors.for_background(*template) {
+    for pool in check.pools.iter().filter(|pool| pool.template() == backend) {
+        let examined = match env.storage_actors.for_background(backend) {
             Ok(storage) => storage.check_health(check, pool, findings).await,
             Err(error) => Err(error),
         };
         let Err(error) = examined else { continue };
-        let (code, fix) = match (template, &error) {
+        let (code, fix) = match (backend, &error) {
             (_, StorageError::PathNotAllowed { .. }) => {
                 let list = env.state_dir.join("file-storage-paths");
+                let directory = match pool {
+                    StoragePool::Gluster(volume) => &volume.mount_point,
+                    other => other.name(),
+                };
                 (
                     Code::NodeFileStoragePaths,
-                    format!("run `echo {pool} >>{}` there", list.display()),
+                    format!("run `echo {directory} >>{}` there", list.display()),
                 )
+            }
+            _ if backend.is_in_storage_cluster() => {
+                findings.problems.push(unusable_cluster_pool(pool, &error));
+                continue;
             }
             (DiskTemplate::File, _) => (
                 Code::NodeFileStoragePathUnusable,
@@ -292,6 +303,15 @@ async fn check_pools(
         let text = format!("{pool} cannot hold disks: {}", ErrorChain(&error));
         findings.problems.push(Problem::new(code, text, fix));
     }
+}
+
+/// Leaves out the output of the tool that has failed. Ceph's has timestamps and addresses, so each
+/// check would find a new problem.
+fn unusable_cluster_pool(pool: &StoragePool, error: &StorageError) -> Problem {
+    tracing::warn!(%pool, error = %ErrorChain(error), "a pool cannot hold disks");
+    let text = format!("{pool} cannot hold disks: {error}");
+    let (text, fix) = text.split_once("; ").unwrap_or((&text, "the node's log has the details"));
+    Problem::new(Code::NodeStorage, text.to_owned(), fix.to_owned())
 }
 
 async fn check_non_lvm_disks(

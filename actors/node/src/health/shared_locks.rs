@@ -18,13 +18,13 @@ use crate::faults::disk_fault;
 
 pub(super) async fn examine(env: &NodeEnv, check: &HealthCheck, findings: &mut HealthReport) {
     let code = Code::NodeSharedFileStoragePathUnusable;
-    let shared = check.pools.iter().find(|(template, _)| *template == DiskTemplate::SharedFile);
-    let Some((_, directory)) =
+    let shared = check.pools.iter().find(|pool| pool.template() == DiskTemplate::SharedFile);
+    let Some(pool) =
         shared.filter(|_| findings.problems.iter().all(|problem| problem.code != code))
     else {
         return;
     };
-    match lock_marker(env, Path::new(directory)).await {
+    match lock_marker(env, Path::new(pool.name())).await {
         Ok((seen, file)) => {
             findings.lock_test = Some(LockTest { time: env.now(), seen });
             gantry_tasks::spawn_once(async move {

@@ -1,5 +1,6 @@
 //! Tests of fact queries, and of the queries that list a node's actors and links.
 
+use gantry_model::config::disks::StoragePool;
 use gantry_model::config::{DiskTemplate, GuestSpec};
 use gantry_model::errors::FaultCode;
 use gantry_model::messages::{GatherFacts, QueryFlight, QueryLinks};
@@ -63,10 +64,9 @@ fn file_storage_and_images_are_inspected() {
     simulate(async {
         let fixture = Fixture::new();
         let node = fixture.boot().await;
-        let free_space = |pool: &str, shared| FactQuery::FreeSpace {
-            template: if shared { DiskTemplate::SharedFile } else { DiskTemplate::File },
-            pool: pool.to_owned(),
-            enough: None,
+        let free_space = |pool: &str, shared| {
+            let template = if shared { DiskTemplate::SharedFile } else { DiskTemplate::File };
+            FactQuery::FreeSpace { pool: StoragePool::named(template, pool), enough: None }
         };
         for (directory, shared) in [(&fixture.file_dir(), false), (&fixture.shared_dir(), true)] {
             let directory = directory.display().to_string();

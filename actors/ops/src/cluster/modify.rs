@@ -9,6 +9,7 @@ mod guests;
 mod node_checks;
 mod settings;
 mod storage;
+mod storage_clusters;
 
 use std::collections::BTreeSet;
 
@@ -88,7 +89,9 @@ impl LogicalUnit for ClusterSetParams {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let cluster = master_ip::cluster(state)?;
         let mut queries = node_checks::queries(self, state);
-        queries.extend(storage::queries(state, cluster, &settings::apply(self, cluster)?));
+        let new = settings::apply(self, cluster)?;
+        queries.extend(storage::queries(state, cluster, &new));
+        queries.extend(storage_clusters::queries(state, cluster, &new));
         Ok(queries)
     }
 
@@ -101,6 +104,7 @@ impl LogicalUnit for ClusterSetParams {
             new.settings.set_master_ip(master_ip);
         }
         lines.extend(storage::check(state, facts, cluster, &new)?);
+        lines.extend(storage_clusters::check(state, facts, cluster, &new)?);
         lines.extend(defaults::apply(self, state, cluster, &mut new)?);
         lines.extend(node_checks::check(self, state, facts)?);
         if self.auto_failover == Some(true) {

@@ -298,12 +298,13 @@ impl Creation {
         // Reject an unusable node before querying it, because it might not answer.
         check_node(node)?;
         let node = node.uuid;
-        let cluster = guest::cluster(state)?;
-        queries.extend(placement::queries(self, cluster).into_iter().map(|query| (node, query)));
+        let defaults = guest::defaults(state, node)?;
+        queries.extend(placement::queries(self, defaults).into_iter().map(|query| (node, query)));
         if let Some(secondary) = find_secondary(op, state)? {
             check_secondary(secondary, node)?;
+            let defaults = guest::defaults(state, secondary.uuid)?;
             let secondary_queries =
-                disks::queries(op, cluster).into_iter().chain([FactQuery::Node]);
+                disks::queries(op, defaults).into_iter().chain([FactQuery::Node]);
             queries.extend(secondary_queries.map(|query| (secondary.uuid, query)));
         }
         Ok(queries)
@@ -417,7 +418,7 @@ impl Creation {
             Some(reserved) => reserved.nics.clone(),
             None => new_nics(self, hvparams.kind(), node.uuid, state, facts, nic_warnings)?,
         };
-        disks::check_free_space(op, cluster, node, facts)?;
+        disks::check_free_space(op, state, node, facts)?;
         let effective = parameters::effective_hvparams(op, &hvparams, cluster);
         let network_port = allocate_display_port(state, &effective, facts)?;
         let new_uuid = InstanceUuid(guest::derive_uuid(facts, "instance", 0));

@@ -2,6 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use super::listing::{QueriedNodes, check_fields, warning_steps};
 use crate::LogicalUnit;
 use crate::steps::guest;
+use crate::steps::pools::ClusterPools;
 
 /// The storage units that the nodes reported.
 #[derive(Serialize, Deserialize)]
@@ -42,6 +44,15 @@ fn storage_kind(op: &NodeQueryStorage, state: &ClusterState) -> Result<StorageKi
     })
 }
 
+fn units_query(
+    kind: StorageKind,
+    pools: &ClusterPools,
+    node: &Node,
+) -> TypedQuery<Vec<StorageUnit>> {
+    let pools = pools.needed_on(node).filter(|pool| pool.template() == kind.template());
+    TypedQuery::storage_units(kind, pools.cloned().collect())
+}
+
 impl LogicalUnit for NodeQueryStorage {
     type Plan = Plan;
     const UPDATES_CONFIG: bool = false;
@@ -56,14 +67,18 @@ impl LogicalUnit for NodeQueryStorage {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let query = FactQuery::StorageUnits(storage_kind(self, state)?);
-        QueriedNodes::select(&self.nodes, state).map(|nodes| nodes.queries(&query))
+        let kind = storage_kind(self, state)?;
+        let pools = ClusterPools::collect(state, guest::cluster(state)?);
+        let nodes = QueriedNodes::select(&self.nodes, state)?;
+        Ok(nodes.queries_by_node(|node| units_query(kind, &pools, node)))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let kind = storage_kind(self, state)?;
         let nodes = QueriedNodes::select(&self.nodes, state)?;
-        let (answers, node_errors) = nodes.answers(facts, &TypedQuery::storage_units(kind));
+        let pools = ClusterPools::collect(state, guest::cluster(state)?);
+        let (answers, node_errors) =
+            nodes.answers_by_node(facts, |node| units_query(kind, &pools, node));
         let mut units = Vec::new();
         for (node, node_units) in answers {
             let is_selected =

@@ -44,15 +44,33 @@ impl<'a> QueriedNodes<'a> {
         self.0.iter().map(|node| (node.uuid, query.clone())).collect()
     }
 
+    /// Like [`Self::queries`], with another query for each node.
+    pub(crate) fn queries_by_node<T>(
+        &self,
+        query_for: impl Fn(&Node) -> TypedQuery<T>,
+    ) -> Vec<(NodeUuid, FactQuery)> {
+        self.0.iter().map(|node| (node.uuid, query_for(node).into())).collect()
+    }
+
     /// Returns the nodes' answers, and a warning for each node that failed to answer.
     pub(crate) fn answers<'f, T>(
         &self,
         facts: &'f Facts,
         query: &TypedQuery<T>,
     ) -> (Vec<(&'a Node, &'f T)>, Vec<String>) {
+        self.answers_by_node(facts, |_| query.clone())
+    }
+
+    /// Like [`Self::answers`], for the queries of [`Self::queries_by_node`].
+    pub(crate) fn answers_by_node<'f, T>(
+        &self,
+        facts: &'f Facts,
+        query_for: impl Fn(&Node) -> TypedQuery<T>,
+    ) -> (Vec<(&'a Node, &'f T)>, Vec<String>) {
         let mut answers = Vec::new();
         let mut warning_lines = Vec::new();
         for node in self.0.iter().copied() {
+            let query = query_for(node);
             match facts.get(node.uuid, query.query()) {
                 Some(Fact::No { reason } | Fact::Unreachable { reason }) => {
                     let name = &node.name;

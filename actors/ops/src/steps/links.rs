@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{
-    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_size,
+    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, StoragePool, drbd_metadata_size,
 };
-use gantry_model::config::{Disk, DiskTemplate, Instance, Node};
+use gantry_model::config::{Disk, Instance, Node};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -88,23 +88,17 @@ pub(crate) fn reserve_ports_step<'a>(
 }
 
 /// The error for disks that do not fit into a node's storage pool.
-pub(crate) fn no_space_error(
-    template: DiskTemplate,
-    pool: &str,
-    node: &NodeName,
-    needed: MiB,
-    free: MiB,
-) -> Fault {
+pub(crate) fn no_space_error(pool: &StoragePool, node: &NodeName, needed: MiB, free: MiB) -> Fault {
     let mut text =
         format!("not enough space in {pool} on node {node}: needed {needed}, free {free}");
-    if let Some(explain) = template.features().explain_full_pool {
-        text = format!("{text} {}", explain(pool));
+    if let Some(explain) = pool.template().features().explain_full_pool {
+        text = format!("{text} {}", explain(pool.name()));
     }
     Fault::new(FaultCode::InsufficientResources, text)
 }
 
 /// The space that disks need in each storage pool of one node.
-pub(crate) struct RequiredSpace(BTreeMap<(DiskTemplate, String), MiB>);
+pub(crate) struct RequiredSpace(BTreeMap<StoragePool, MiB>);
 
 impl RequiredSpace {
     pub(crate) fn for_disks<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Self {
@@ -112,9 +106,12 @@ impl RequiredSpace {
         for disk in disks.into_iter().filter(|disk| disk.template().rules().kind != DiskKind::Fake)
         {
             let volumes = disk.location.logical_volumes();
-            let metadata = volumes.get(1).map(|(group, _)| (*group, drbd_metadata_size(disk.size)));
-            for (pool, size) in [(disk.location.pool(), disk.size)].into_iter().chain(metadata) {
-                space.entry((disk.template(), pool.to_owned())).or_insert(MiB(0)).0 += size.0;
+            let metadata = volumes.get(1).map(|(group, _)| {
+                (StoragePool::named(disk.template(), group), drbd_metadata_size(disk.size))
+            });
+            let data = (disk.location.storage_pool(), disk.size);
+            for (pool, size) in [data].into_iter().chain(metadata) {
+                space.entry(pool).or_insert(MiB(0)).0 += size.0;
             }
         }
         Self(space)
@@ -122,14 +119,14 @@ impl RequiredSpace {
 
     pub(crate) fn queries(&self, node: NodeUuid) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
         let pools = self.0.keys();
-        pools.map(move |(template, pool)| (node, TypedQuery::free_space(*template, pool).into()))
+        pools.map(move |pool| (node, TypedQuery::free_space(pool).into()))
     }
 
     pub(crate) fn check(&self, facts: &Facts, node: &Node) -> Result<(), Fault> {
-        for ((template, pool), needed) in &self.0 {
-            let free = require_answer(facts, node, &TypedQuery::free_space(*template, pool))?;
+        for (pool, needed) in &self.0 {
+            let free = require_answer(facts, node, &TypedQuery::free_space(pool))?;
             if free < needed {
-                return Err(no_space_error(*template, pool, &node.name, *needed, *free));
+                return Err(no_space_error(pool, &node.name, *needed, *free));
             }
         }
         Ok(())

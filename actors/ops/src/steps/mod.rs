@@ -27,6 +27,7 @@ pub(crate) mod os_parameters;
 pub(crate) mod parameters;
 pub(crate) mod pending;
 pub(crate) mod policy;
+pub(crate) mod pools;
 pub(crate) mod profile;
 pub(crate) mod progress;
 pub(crate) mod relocation;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use gantry_engine::query::ObservedState;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::disks::Lookup;
+use gantry_model::config::disks::{Lookup, StoragePool};
 use gantry_model::config::drills::drill_copy_name;
 use gantry_model::config::{Cluster, Disk, DiskTemplate, Instance, Node, Volume};
 use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
@@ -19,6 +19,8 @@ use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::rpc::report::ReportEvent;
 use gantry_model::units::Timestamp;
 use gantry_model::verify::{Code, DiskDefect, HealthCheck, HealthReport};
+
+use crate::steps::pools::ClusterPools;
 
 /// Selects the disks whose existence is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +89,11 @@ pub fn build_health_checks(
     let mut oob_programs: Vec<String> = programs.collect();
     oob_programs.sort_unstable();
     oob_programs.dedup();
+    let cluster_pools = ClusterPools::collect(state, cluster);
     for node in state.nodes.values().filter(|node| !node.offline && is_selected(node.uuid)) {
-        checks.insert(node.uuid, base_health_check(state, cluster, node, &oob_programs));
+        let mut check = base_health_check(state, cluster, node, &oob_programs);
+        check.pools.extend(cluster_pools.needed_on(node).cloned());
+        checks.insert(node.uuid, check);
     }
     for instance in state.instances.values() {
         for node in instance.nodes() {
@@ -142,7 +147,7 @@ fn add_providers(check: &mut HealthCheck, cluster: &Cluster, instance: &Instance
         check.hypervisor_providers.extend(hvparams.provider().map(str::to_owned));
     }
     for provider in instance.disks.iter().filter_map(|disk| disk.location.provider()) {
-        let pool = (DiskTemplate::Ext, provider.to_owned());
+        let pool = StoragePool::named(DiskTemplate::Ext, provider);
         if !check.pools.contains(&pool) {
             check.pools.push(pool);
         }
@@ -207,7 +212,8 @@ fn base_health_check(
         return check;
     }
     let has_pool = |template: &&DiskTemplate| template.is_on_lvm() || template.is_file_based();
-    let pool = |template: &DiskTemplate| (*template, (template.rules().pool)(cluster).to_owned());
+    let pool =
+        |template: &DiskTemplate| StoragePool::named(*template, (template.rules().pool)(cluster));
     let pools = cluster.enabled_disk_templates.iter().filter(has_pool).map(pool);
     let replicates = cluster
         .enabled_disk_templates
@@ -217,7 +223,7 @@ fn base_health_check(
     HealthCheck {
         hypervisors: cluster.enabled_hypervisors.clone(),
         images: images.map(|image| (image.uuid, image.name.clone())).collect(),
-        pools: pools.filter(|(_, name)| !name.is_empty()).collect(),
+        pools: pools.filter(|pool| !pool.name().is_empty()).collect(),
         secondary_ip: node.own_secondary_ip().filter(|_| replicates),
         drbd_helper: cluster.settings.drbd_helper.clone(),
         exclusive_storage: state.has_exclusive_storage(node),

@@ -195,7 +195,7 @@ fn check_disk_problems(
                 false,
                 format!("it is being synchronized; `gnt-instance info {name}` shows how far"),
             ),
-            DiskProblem::PoolFull { percent } => {
+            DiskProblem::PoolFull { percent } | DiskProblem::PoolMetadataFull { percent } => {
                 (percent >= 100, trouble.advice(&instance.name, disk))
             }
             _ => (true, trouble.advice(&instance.name, disk)),

@@ -70,6 +70,12 @@ impl Findings {
         self.0.push(Finding { object: object.to_owned(), problem, since: None, cause: None });
     }
 
+    fn add_once(&mut self, object: &str, problem: &Problem) {
+        if !self.0.iter().any(|known| known.object == object && known.problem == *problem) {
+            self.add(object, problem.clone());
+        }
+    }
+
     fn add_error(&mut self, code: Code, object: &str, text: String, fix: String) {
         self.add(object, Problem::new(code, text, fix));
     }

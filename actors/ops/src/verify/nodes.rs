@@ -31,6 +31,11 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         }
         let Some((record, examination)) = evidence.health_report(node) else { continue };
         for problem in &examination.problems {
+            if problem.code == Code::GroupStorage {
+                // All nodes see the same storage cluster.
+                findings.add_once(scope.group.name.as_str(), problem);
+                continue;
+            }
             // A backend that hangs also fails its health check.
             if storage_problems.iter().all(|reported| reported.text != problem.text) {
                 findings.add(node.name.as_str(), problem.clone());

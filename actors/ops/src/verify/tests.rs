@@ -395,3 +395,18 @@ fn a_repair_is_reported_if_it_has_failed_or_is_pending_for_a_day() {
         assert_eq!(codes.any(|code| code == Code::InstanceRepair), is_reported, "{tag}");
     }
 }
+
+#[test]
+fn a_problem_of_a_storage_cluster_is_reported_once_for_the_group() {
+    let problem = |code| Problem::new(code, "it is broken".into(), "repair it".into());
+    let findings = findings_after(|fixture| {
+        for node in [2, 3] {
+            edit_health_report(fixture, node, |report| {
+                report.problems = vec![problem(Code::GroupStorage), problem(Code::NodeStorage)];
+            });
+        }
+    });
+    let expected =
+        ["ERROR EGROUPSTORAGE default", "ERROR ENODESTORAGE node2", "ERROR ENODESTORAGE node3"];
+    assert_eq!(findings, expected);
+}

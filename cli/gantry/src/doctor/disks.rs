@@ -9,7 +9,7 @@ use std::time::Duration;
 use gantry_framework::machine::Finding;
 use gantry_host::DiskSpace;
 use gantry_model::config::Cluster;
-use gantry_storage::{AllowedPaths, LvmStorage, SharedMarker, Storage as _};
+use gantry_storage::{AllowedPaths, LvmStorage, SharedMarker};
 use gantry_wire::ErrorChain;
 
 use super::{Host, display_path, failed, ok, warning};
@@ -173,7 +173,7 @@ pub(super) async fn check_volume_group(host: &Host, cluster: &Cluster) -> Findin
         let advice = "name one with each disk: `--disk 0:size=10g,vg=GROUP`";
         return warning(CHECK, "the cluster has none, but LVM disks are enabled", advice);
     };
-    match LvmStorage::new(host.runner.clone()).pool_space(group).await {
+    match LvmStorage::new(host.runner.clone()).group_space(group).await {
         Ok(space) => ok(CHECK, format!("{group} with {} free", space.free)),
         Err(error) => {
             let advice = format!("`lvmstrap create --vg-name {group}` creates it from free disks");

@@ -290,6 +290,9 @@ pub(crate) fn disk_device(params: &KvmParams, machine: &Machine, disk: &Volume) 
         DiskCache::Default => "",
     };
     let errors = match params.disk_error {
+        DiskErrorPolicy::Enospc if disk.template().features().full_pool_looks_broken => {
+            ",werror=stop".to_owned()
+        }
         DiskErrorPolicy::Enospc => String::new(),
         action => format!(",rerror={action},werror={action}"),
     };

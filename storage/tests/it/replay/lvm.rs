@@ -17,11 +17,11 @@ fn plain(name: &str) -> DiskLocation {
 async fn the_life_of_a_plain_volume() {
     let session = Session::start("lvm", &["lvm2"]).await;
     let storage = LvmStorage::new(session.clone());
-    let free = storage.pool_space("xenvg").await.expect("the group exists").free;
+    let free = storage.group_space("xenvg").await.expect("the group exists").free;
     let mut disk = volume(1, plain("old.disk0"));
 
     create_and_grow(&storage, &mut disk).await;
-    assert_eq!(storage.pool_space("xenvg").await.expect("exists").free, MiB(free.0 - disk.size.0));
+    assert_eq!(storage.group_space("xenvg").await.expect("exists").free, MiB(free.0 - disk.size.0));
 
     let from = std::mem::replace(&mut disk.location, plain("new.disk0"));
     let rename = DiskRename { disk: disk.clone(), from, owner: "other".parse().ok() };

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use gantry_host::{Command, CommandRunner, Inline, RbdImage, RealRunner};
+use gantry_model::verify::{HealthCheck, HealthReport};
 use gantry_storage::{AllowedPaths, ExtStorage, GlusterStorage, RbdStorage};
 
 use super::*;
@@ -34,6 +35,25 @@ async fn the_life_of_an_rbd_image() {
     snapshot_and_revert(&storage, &disk).await;
     track_changes(&session, &storage, &disk).await;
     remove(&storage, &disk).await;
+    session.finish();
+}
+
+/// The lab's small Ceph has no manager, and therefore no figures on its pools.
+#[tokio::test]
+async fn the_checks_of_a_ceph_pool() {
+    let session = Session::start("rbd-pool", &["ceph-common"]).await;
+    let storage = RbdStorage::new(session.clone());
+    let check = HealthCheck::default();
+    let mut report = HealthReport::default();
+
+    let pool = image_in("rbd").location.storage_pool();
+    storage.check_health(&check, &pool, &mut report).await.expect("it can hold disks");
+    let texts: Vec<_> = report.problems.iter().map(|problem| &problem.text).collect();
+    assert_eq!(texts, ["the free space of Ceph pool rbd is unknown"]);
+
+    let missing = image_in("missing").location.storage_pool();
+    let error = storage.pool_space(&missing).await.expect_err("it does not exist");
+    assert!(error.to_string().contains("the pool does not exist"), "{error}");
     session.finish();
 }
 

@@ -29,6 +29,9 @@ pub struct Features {
     /// Whether QEMU must bypass the page cache even on local storage, so that a write to a full
     /// pool fails at once. QEMU then pauses the guest, and retries.
     pub needs_direct_io: bool,
+    /// Whether a full pool can fail a write with `EIO`, as a thin pool without space for its
+    /// metadata does. QEMU must then pause the guest at every failed write.
+    pub full_pool_looks_broken: bool,
     /// Whether the storage acknowledges requests to zero a range without carrying them out.
     pub ignores_write_zeroes: bool,
     /// How a node finds out whether a disk exists.
@@ -57,6 +60,7 @@ impl Features {
         live_conversion: true,
         in_place_conversion: None,
         needs_direct_io: false,
+        full_pool_looks_broken: false,
         ignores_write_zeroes: false,
         lookup: Lookup::Local,
         fencing: Fencing::None,

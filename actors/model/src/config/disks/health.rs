@@ -28,8 +28,10 @@ pub enum DiskProblem {
     Syncing { missing: MiB },
     /// The log records that the disk's content is unusable.
     Damaged(DiskDamage),
-    /// The data or metadata space of the disk's thin pool is nearly or completely full.
+    /// The disk's thin pool is nearly or completely full.
     PoolFull { percent: u8 },
+    /// The space for the metadata of the disk's thin pool is nearly or completely full.
+    PoolMetadataFull { percent: u8 },
 }
 
 impl DiskProblem {
@@ -47,7 +49,7 @@ impl DiskProblem {
             Self::Damaged(DiskDamage::PartlyRestored) => DiskHealth::PartlyRestored,
             Self::Damaged(DiskDamage::PartlyInstalled) => DiskHealth::PartlyInstalled,
             Self::Damaged(DiskDamage::Lost) => DiskHealth::Lost,
-            Self::PoolFull { .. } => DiskHealth::PoolFull,
+            Self::PoolFull { .. } | Self::PoolMetadataFull { .. } => DiskHealth::PoolFull,
         }
     }
 
@@ -114,6 +116,12 @@ impl DiskProblem {
                 "its thin pool is {percent}% full, and guests pause \
                  when it is full; run `lvextend` \
                  on {}/thin, then `gnt-instance startup {instance}` if it has paused",
+                disk.location.pool()
+            ),
+            Self::PoolMetadataFull { percent } => format!(
+                "the metadata of its thin pool are {percent}% full, and guests pause when they are \
+                 full; run `lvextend --poolmetadatasize +1G {}/thin`, then `gnt-instance startup \
+                 {instance}` if it has paused",
                 disk.location.pool()
             ),
         }

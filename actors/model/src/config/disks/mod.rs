@@ -15,6 +15,7 @@ mod gluster;
 mod health;
 mod parameters;
 mod plain;
+mod pool;
 mod rbd;
 mod sharedfile;
 mod temporary;
@@ -34,14 +35,17 @@ pub use self::ext::{
     EXT_POOL, ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext_params,
 };
 pub use self::features::{Backing, Features, Fencing, Lookup};
-pub use self::gluster::{GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams};
+pub use self::gluster::{
+    GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams, GlusterVolume,
+};
 pub use self::health::DiskProblem;
 pub use self::parameters::{DiskAccess, DiskDefaults, disk_parameters_of};
 use self::parameters::{disk_overrides, is_default};
 pub use self::plain::{
     LvmNameError, PlainOverrides, PlainParams, check_group_name, check_volume_name,
 };
-pub use self::rbd::{RbdOverrides, RbdParams};
+pub use self::pool::StoragePool;
+pub use self::rbd::{RbdOverrides, RbdParams, RbdPool};
 pub use self::thin::THIN_POOL;
 use crate::config::{Cluster, Defaults};
 use crate::ids::DiskUuid;
@@ -229,7 +233,7 @@ templates! {
     }
     /// Image files in a Gluster volume.
     Gluster "gluster" = gluster {
-        /// The server that describes the volume.
+        /// The servers that describe the volume, separated by `+`.
         host: String,
         port: u16,
         volume: String,
@@ -308,6 +312,12 @@ impl DiskTemplate {
     #[must_use]
     pub fn is_file_based(self) -> bool {
         self.features().backing == Backing::Directory
+    }
+
+    /// Whether the disks are in a storage cluster, which the nodes reach over the network.
+    #[must_use]
+    pub fn is_in_storage_cluster(self) -> bool {
+        self.features().lookup == Lookup::Remote
     }
 
     /// Whether users can keep snapshots of such disks.
@@ -491,6 +501,10 @@ mod tests {
             let location = (rules.locate)(&new);
             assert_eq!(location.template(), template);
             assert!(location.pool().starts_with(pool), "{location:?}");
+            if template.is_in_storage_cluster() {
+                let expected = StoragePool::for_new_disks(template, None, new.defaults);
+                assert_eq!(location.storage_pool(), expected);
+            }
             let holds_data = rules.kind != DiskKind::Fake;
             assert_eq!(!location.id().is_empty(), holds_data, "{template}");
         }

@@ -1,6 +1,9 @@
 //! The `rbd` template: images in a Ceph cluster.
 
+use serde::{Deserialize, Serialize};
+
 use super::{DiskAccess, DiskKind, DiskLocation, Features, Fencing, Lookup, NewDisk, Reach, Rules};
+use crate::config::Defaults;
 use crate::params::inherited_params;
 
 inherited_params! {
@@ -15,6 +18,29 @@ inherited_params! {
     }
 }
 
+/// A pool of a Ceph cluster, and the client that uses it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RbdPool {
+    pub name: String,
+    /// Empty for the default namespace.
+    pub namespace: String,
+    /// The client's id; empty for Ceph's default.
+    pub user: String,
+}
+
+impl RbdPool {
+    pub(super) fn for_new_disks(defaults: Defaults<'_>) -> Self {
+        let params = defaults.disk_overrides().rbd().filled();
+        Self { name: params.pool, namespace: params.namespace, user: params.user_id }
+    }
+
+    pub(super) fn containing(location: &DiskLocation) -> Option<Self> {
+        let DiskLocation::Rbd { pool, namespace, user, .. } = location else { return None };
+        Some(Self { name: pool.clone(), namespace: namespace.clone(), user: user.clone() })
+    }
+}
+
 pub(crate) const RULES: Rules = Rules {
     features: Features {
         user_snapshots: true,
@@ -23,6 +49,7 @@ pub(crate) const RULES: Rules = Rules {
         userspace_access: true,
         lookup: Lookup::Remote,
         fencing: Fencing::Blocklist,
+        explain_full_pool: Some(explain_full_pool),
         ..Features::NONE
     },
     ganeti_name: "rbd",
@@ -33,6 +60,10 @@ pub(crate) const RULES: Rules = Rules {
     pool_of: |_| "Ceph",
     id,
 };
+
+fn explain_full_pool(pool: &str) -> String {
+    format!("within its quota; see `ceph df` and `ceph osd pool get-quota {pool}`")
+}
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
     let params = new.defaults.disk_overrides().rbd().filled();

@@ -13,6 +13,7 @@ pub(crate) const RULES: Rules = Rules {
         pool_setting: Some("vg_name"),
         explain_full_pool: Some(explain_full_pool),
         needs_direct_io: true,
+        full_pool_looks_broken: true,
         ..Features::NONE
     },
     locate: |new| DiskLocation::Thin {
@@ -24,7 +25,7 @@ pub(crate) const RULES: Rules = Rules {
 
 fn explain_full_pool(group: &str) -> String {
     format!(
-        "until its thin pool is 90 % full; `lvextend -L +SIZE {group}/{THIN_POOL}` \
-         extends the pool"
+        "until its thin pool is 90 % full; `lvextend -L +SIZE {group}/{THIN_POOL}` extends the \
+         pool, and `--poolmetadatasize +SIZE` its metadata"
     )
 }

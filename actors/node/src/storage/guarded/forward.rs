@@ -8,13 +8,13 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::config::disks::DiskProblem;
+use gantry_model::config::disks::{DiskProblem, StoragePool};
 use gantry_model::config::{DiskTemplate, MirrorRole, MirrorState, Volume};
 use gantry_model::ids::{DiskUuid, SnapshotUuid};
 use gantry_model::rpc::calls::{DiskCreate, DiskRename, Recovery, ReplicaChange};
 use gantry_model::storage_units::{ProviderReport, StorageUnit, VolumeDetails, VolumeReport};
 use gantry_model::units::MiB;
-use gantry_model::verify::{HealthCheck, HealthReport};
+use gantry_model::verify::{HealthCheck, HealthReport, Problem};
 use gantry_storage::{
     AllocatedSpace, Arbiter, Capabilities, DiskCheckpoints, DiskInfo, DiskIntent, Fence, Grow,
     ImageFormat, Mirror, ObservedReplica, PoolSpace, Providers, Rename, Snapshot, Storage,
@@ -113,7 +113,7 @@ impl Storage for GuardedStorage {
     fn check_health<'a>(
         &'a self,
         check: &'a HealthCheck,
-        pool: &'a str,
+        pool: &'a StoragePool,
         report: &'a mut HealthReport,
     ) -> StorageFuture<'a> {
         let mut extended = report.clone();
@@ -128,7 +128,7 @@ impl Storage for GuardedStorage {
         })
     }
 
-    fn pool_space<'a>(&'a self, pool: &'a str) -> StorageFuture<'a, PoolSpace> {
+    fn pool_space<'a>(&'a self, pool: &'a StoragePool) -> StorageFuture<'a, PoolSpace> {
         let command = query("measure a pool");
         forward!(self, command, [pool], |backend| backend.pool_space(&pool).await)
     }
@@ -410,6 +410,11 @@ impl VolumeGroups for GuardedStorage {
     fn filter_scanned_devices(&self, devices: Vec<String>) -> StorageFuture<'_, Vec<String>> {
         let command = query("read its device filter");
         forward!(self.groups, command, [], |inner| inner.filter_scanned_devices(devices).await)
+    }
+
+    fn check_devices<'a>(&'a self, group: &'a str) -> StorageFuture<'a, Vec<Problem>> {
+        let command = query("check its devices");
+        forward!(self.groups, command, [group], |inner| inner.check_devices(&group).await)
     }
 
     fn list_physical_volumes(&self) -> StorageFuture<'_, Vec<StorageUnit>> {

@@ -2,7 +2,7 @@
 //! (directories and volume groups).
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::disks::DiskKind;
+use gantry_model::config::disks::{DiskKind, StoragePool};
 use gantry_model::config::{Cluster, DiskTemplate, Instance, Node};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
@@ -11,7 +11,8 @@ use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use super::node_checks::online_hosts;
 use crate::{format_names, require_answer, wrong_input, wrong_state};
 
-/// Returns the templates that are newly enabled or get another pool, each with its pool.
+/// Returns the templates that are newly enabled or get another pool, each with its pool. Storage
+/// clusters are left to [`storage_clusters`](super::storage_clusters).
 fn new_pools<'a>(
     old: &'a Cluster,
     new: &'a Cluster,
@@ -19,7 +20,8 @@ fn new_pools<'a>(
     let stored = new
         .enabled_disk_templates
         .iter()
-        .filter(|template| template.rules().kind != DiskKind::Fake);
+        .filter(|template| template.rules().kind != DiskKind::Fake)
+        .filter(|template| !template.is_in_storage_cluster());
     stored.map(|template| (*template, (template.rules().pool)(new))).filter(|(template, pool)| {
         !old.enabled_disk_templates.contains(template) || *pool != (template.rules().pool)(old)
     })
@@ -32,7 +34,8 @@ pub(super) fn queries(
 ) -> Vec<(NodeUuid, FactQuery)> {
     let pools = new_pools(old, new).filter(|(_, pool)| !pool.is_empty());
     let node_queries = pools.flat_map(|(template, pool)| {
-        let queries = [TypedQuery::free_space(template, pool).into(), FactQuery::Node];
+        let pool = StoragePool::named(template, pool);
+        let queries = [TypedQuery::free_space(&pool).into(), FactQuery::Node];
         online_hosts(state).flat_map(move |node| queries.clone().map(|query| (node.uuid, query)))
     });
     node_queries.collect()
@@ -90,7 +93,7 @@ pub(super) fn check(
                 if template.is_file_based() { "directory" } else { "volume group (--vg-name)" };
             return Err(wrong_input(format!("disk template {template} needs a {what}")));
         }
-        let query = TypedQuery::free_space(template, pool);
+        let query = TypedQuery::free_space(&StoragePool::named(template, pool));
         for node in online_hosts(state) {
             match (require_answer(facts, node, &query), facts.get(node.uuid, query.query())) {
                 (Ok(_), _) if template.is_file_based() && pool != (template.rules().pool)(old) => {

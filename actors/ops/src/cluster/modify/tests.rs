@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::config::{NicMode, NicOverrides, PolicyChange, SpecBounds};
-use gantry_model::errors::FaultCode;
+use gantry_model::config::{DiskTemplate, NicMode, NicOverrides, PolicyChange, SpecBounds};
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, NicRequest};
 use gantry_model::params::{BackendOverrides, DefaultsChange, HypervisorKind, KvmOverrides};
 use gantry_model::rpc::facts::Fact;
+use gantry_model::verify::{Code, HealthReport, Problem};
 
-use crate::fixture::{Fixture, all_steps, node_id, node_name};
+use crate::fixture::{FakeNodes, Fixture, all_steps, node_id, node_name};
 use crate::samples::{
     auto_failover, create, create_mirrored, failover, set_pool_size, with_oob_helper,
 };
@@ -231,4 +232,37 @@ fn unusable_defaults_are_refused_only_if_every_node_rejects_them() {
     let message = message.expect("warnings");
     let warning = " - WARNING: Guests with these defaults cannot start: node node1: there is no";
     assert!(message.starts_with(warning), "{message}");
+}
+
+/// Enables `rbd` while the nodes 2 and 3 report `problem`, and returns the job's log.
+fn enable_rbd_despite(problem: &Problem) -> Result<String, Fault> {
+    let mut fixture = Fixture::new();
+    for node in [2, 3] {
+        let report =
+            HealthReport { problems: vec![problem.clone()], ..FakeNodes::healthy_report() };
+        fixture.nodes.health_reports.insert(node_id(node), report);
+    }
+    let mut templates =
+        fixture.state.cluster.as_ref().expect("exists").enabled_disk_templates.clone();
+    templates.push(DiskTemplate::Rbd);
+    let op =
+        ClusterSetParams { enabled_disk_templates: Some(templates), ..Default::default() }.into();
+    let steps = all_steps(&op, &fixture.check(&op)?);
+    Ok(steps[0].log_message.clone().unwrap_or_default())
+}
+
+#[test]
+fn a_storage_cluster_is_refused_with_all_nodes_that_cannot_use_it() {
+    let problem = Problem::new(Code::NodeStorage, "it has no key".into(), "copy it".into());
+    let message = enable_rbd_despite(&problem).expect_err("refused").message;
+    for part in ["node2", "node3", ": it has no key; copy it"] {
+        assert_eq!(message.matches(part).count(), 1, "{message}");
+    }
+}
+
+#[test]
+fn a_degraded_storage_cluster_is_accepted_with_a_warning() {
+    let problem = Problem::new(Code::GroupStorage, "an OSD is down".into(), "start it".into());
+    let log = enable_rbd_despite(&problem).expect("accepted");
+    assert_eq!(log.matches("WARNING: an OSD is down; start it").count(), 1, "{log}");
 }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::config::disks::{DiskKind, NewDisk, PROVIDER};
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{DiskKind, NewDisk, PROVIDER, StoragePool};
 use gantry_model::config::{Cluster, Defaults, Disk, DiskTemplate, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
@@ -105,52 +106,47 @@ pub(crate) fn check_directory(
     Ok(())
 }
 
+/// The volume group or provider that the user has named for a disk.
+fn chosen_pool(disk: &DiskRequest) -> Option<&str> {
+    disk.vg.as_ref().or(disk.ext_params.get(PROVIDER)).map(String::as_str)
+}
+
 pub(super) fn pool<'a>(
     op: &InstanceCreate,
     cluster: &'a Cluster,
     disk: &'a DiskRequest,
 ) -> &'a str {
-    match disk.vg.as_ref().or(disk.ext_params.get(PROVIDER)) {
-        Some(named) => named,
-        None => (op.disk_template.rules().pool)(cluster),
-    }
+    chosen_pool(disk).unwrap_or_else(|| (op.disk_template.rules().pool)(cluster))
 }
 
 /// Returns the space that the disks need in each pool. Adopted disks and disks that exist only as
 /// records need none.
-fn needed_space<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str, MiB> {
+fn needed_space(op: &InstanceCreate, defaults: Defaults<'_>) -> BTreeMap<StoragePool, MiB> {
     let mut needed = BTreeMap::new();
     if op.disk_template.rules().kind == DiskKind::Fake || is_adoption(op) {
         return needed;
     }
     for disk in &op.disks {
-        needed.entry(pool(op, cluster, disk)).or_insert(MiB(0)).0 += disk.size.0;
+        let pool = StoragePool::for_new_disks(op.disk_template, chosen_pool(disk), defaults);
+        needed.entry(pool).or_insert(MiB(0)).0 += disk.size.0;
     }
     needed
 }
 
-fn free_space_query(op: &InstanceCreate, pool: &str, size: MiB) -> TypedQuery<MiB> {
-    TypedQuery::free_space_for(op.disk_template, pool, size)
-}
-
-/// Returns the queries about free space.
-pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
-    let needed = needed_space(op, cluster).into_iter();
-    needed.map(|(pool, size)| free_space_query(op, pool, size).into()).collect()
+/// Returns the queries about free space for a node with these defaults.
+pub(super) fn queries(op: &InstanceCreate, defaults: Defaults<'_>) -> Vec<FactQuery> {
+    let needed = needed_space(op, defaults).into_iter();
+    needed.map(|(pool, size)| TypedQuery::free_space_for(&pool, size).into()).collect()
 }
 
 /// Describes the shortage if `answer` reports too little free space for the disks.
-pub(super) fn describe_shortage(
-    op: &InstanceCreate,
-    cluster: &Cluster,
-    query: &FactQuery,
-    answer: &Fact,
-) -> Option<String> {
-    let (FactQuery::FreeSpace { pool, .. }, Fact::FreeSpace { free }) = (query, answer) else {
+pub(super) fn describe_shortage(query: &FactQuery, answer: &Fact) -> Option<String> {
+    let (FactQuery::FreeSpace { enough: Some(needed), .. }, Fact::FreeSpace { free }) =
+        (query, answer)
+    else {
         return None;
     };
-    let needed = needed_space(op, cluster).get(pool.as_str()).copied().unwrap_or_default();
-    (*free < needed).then(|| format!("{} free for disks", free.in_words()))
+    (free < needed).then(|| format!("{} free for disks", free.in_words()))
 }
 
 pub(super) fn no_pool_error(template: DiskTemplate) -> Fault {
@@ -162,17 +158,17 @@ pub(super) fn no_pool_error(template: DiskTemplate) -> Fault {
 /// Checks that the node's pools have enough free space for the disks.
 pub(super) fn check_free_space(
     op: &InstanceCreate,
-    cluster: &Cluster,
+    state: &ClusterState,
     node: &Node,
     facts: &Facts,
 ) -> Result<(), Fault> {
-    for (pool, needed) in needed_space(op, cluster) {
-        if pool.is_empty() {
+    for (pool, needed) in needed_space(op, guest::defaults(state, node.uuid)?) {
+        if pool.name().is_empty() {
             return Err(no_pool_error(op.disk_template));
         }
-        let free = require_answer(facts, node, &free_space_query(op, pool, needed))?;
+        let free = require_answer(facts, node, &TypedQuery::free_space_for(&pool, needed))?;
         if *free < needed {
-            return Err(links::no_space_error(op.disk_template, pool, &node.name, needed, *free));
+            return Err(links::no_space_error(&pool, &node.name, needed, *free));
         }
     }
     Ok(())

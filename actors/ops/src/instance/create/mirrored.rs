@@ -61,7 +61,7 @@ pub(super) fn select_secondary(
     let Some(node) = find_secondary(op, state)? else { return Ok(None) };
     check_secondary(node, primary.uuid)?;
     require_answer(facts, node, &TypedQuery::node())?;
-    super::disks::check_free_space(op, crate::steps::guest::cluster(state)?, node, facts)?;
+    super::disks::check_free_space(op, state, node, facts)?;
     Ok(Some(node.uuid))
 }
 

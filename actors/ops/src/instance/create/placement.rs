@@ -4,11 +4,9 @@
 //! for the best balance while keeping N+1 redundancy. The chosen nodes are written into the
 //! opcode, which then goes through the usual checks.
 
-use std::sync::Arc;
-
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Defaults;
 use gantry_model::config::os::find_usable;
-use gantry_model::config::{Cluster, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::InstanceCreate;
@@ -22,8 +20,10 @@ use crate::steps::policy::check_request;
 use crate::steps::{allocator, guest};
 
 /// Returns the queries for a node that may become the primary.
-pub(super) fn queries(Creation { op, source, .. }: &Creation, cluster: &Cluster) -> Vec<FactQuery> {
-    [vec![FactQuery::Node], disks::queries(op, cluster), source.node_queries(op, cluster)].concat()
+pub(super) fn queries(creation: &Creation, defaults: Defaults<'_>) -> Vec<FactQuery> {
+    let Creation { op, source, .. } = creation;
+    let source_queries = source.node_queries(op, defaults.cluster);
+    [vec![FactQuery::Node], disks::queries(op, defaults), source_queries].concat()
 }
 
 /// Returns all queries that the placement needs, each with its node.
@@ -32,13 +32,11 @@ pub(super) fn facts(
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     let cluster = guest::cluster(state)?;
-    let queries = queries(creation, cluster);
-    let queries_for =
-        |node: &Arc<Node>| queries.iter().map(|query| (node.uuid, query.clone())).collect();
-    let mut node_queries: Vec<(NodeUuid, FactQuery)> = allocable_nodes(state)
-        .into_iter()
-        .flat_map(|node| -> Vec<_> { queries_for(node) })
-        .collect();
+    let mut node_queries = Vec::new();
+    for node in allocable_nodes(state) {
+        let queries = queries(creation, guest::defaults(state, node.uuid)?);
+        node_queries.extend(queries.into_iter().map(|query| (node.uuid, query)));
+    }
     node_queries.extend(allocator::unallocable_node_queries(
         effective_allocator(creation.op.iallocator.as_ref(), cluster),
         state,
@@ -54,7 +52,7 @@ pub(super) fn allocator_request<'a>(
 ) -> Result<AllocationRequest<'a>, Fault> {
     let cluster = guest::cluster(state)?;
     let op = &creation.op;
-    let candidates = suitable_nodes(creation, cluster, state, facts)?;
+    let candidates = suitable_nodes(creation, state, facts)?;
     let allocator = effective_allocator(op.iallocator.as_ref(), cluster);
     Ok(AllocationRequest {
         allocator,
@@ -82,15 +80,14 @@ pub(super) fn explain_failure(op: &InstanceCreate, state: &ClusterState, fault: 
 /// If there are none, fails with `InsufficientResources` and lists the reasons.
 fn suitable_nodes(
     creation: &Creation,
-    cluster: &Cluster,
     state: &ClusterState,
     facts: &Facts,
 ) -> Result<Vec<String>, Fault> {
     let op = &creation.op;
-    let queries = queries(creation, cluster);
     let mut fit = Vec::new();
     let mut reasons: Vec<(String, Vec<&str>)> = Vec::new();
     for node in allocator::eligible_nodes(op, state)? {
+        let queries = queries(creation, guest::defaults(state, node.uuid)?);
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
             Some(Fact::OsDefinitions(definitions)) => {
@@ -98,7 +95,7 @@ fn suitable_nodes(
                     .err()
                     .map(|error| error.to_string())
             }
-            Some(answer) => disks::describe_shortage(op, cluster, query, answer),
+            Some(answer) => disks::describe_shortage(query, answer),
             None => Some("it was not asked".to_owned()),
         });
         match problem {

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::disks::{DiskKind, DiskLocation, NewDisk, PROVIDER, check_ext_params};
+use gantry_model::config::disks::{
+    DiskKind, DiskLocation, NewDisk, PROVIDER, StoragePool, check_ext_params,
+};
 use gantry_model::config::{
     AdminState, Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
 };
@@ -97,25 +99,25 @@ fn new_provider<'a>(
     requested.or_else(|| instance.disks.first()?.location.provider())
 }
 
-/// Returns the space that the new disks need in each pool, with the query for the pool's free
-/// space. Fake disks need none.
-fn required_space<'a>(
-    op: &'a InstanceSetParams,
-    instance: &'a Instance,
-    cluster: &'a Cluster,
-) -> impl Iterator<Item = (&'a str, MiB, TypedQuery<MiB>)> + use<'a> {
+/// Returns the space that the new disks need in each pool. Fake disks need none.
+fn required_space(
+    op: &InstanceSetParams,
+    instance: &Instance,
+    defaults: Defaults<'_>,
+) -> BTreeMap<StoragePool, MiB> {
     let mut needed = BTreeMap::new();
-    let template = new_template(op, instance, cluster);
+    let template = new_template(op, instance, defaults.cluster);
     let takes_space = template.rules().kind != DiskKind::Fake;
     for change in op.disks.iter().filter(|change| takes_space && change.action == DeviceAction::Add)
     {
         let provider =
             new_provider(op, &change.values, instance).filter(|_| template == DiskTemplate::Ext);
-        let pool = provider.unwrap_or_else(|| pool(&change.values, template, cluster));
+        let chosen = provider.or(change.values.vg.as_deref());
+        let pool = StoragePool::for_new_disks(template, chosen, defaults);
         let sum = needed.entry(pool).or_insert(MiB(0));
         sum.0 = sum.0.saturating_add(change.values.size.unwrap_or_default().0);
     }
-    needed.into_iter().map(move |(pool, size)| (pool, size, TypedQuery::free_space(template, pool)))
+    needed
 }
 
 pub(super) fn queries(
@@ -132,8 +134,8 @@ pub(super) fn queries(
     guest::primary(state, instance)?;
     guest::secondary(state, instance)?;
     queries.extend(guest::other_node_queries(state, instance));
-    for (_, _, query) in required_space(op, instance, guest::cluster(state)?) {
-        queries.extend(instance.nodes().map(|node| (node, query.clone().into())));
+    for pool in required_space(op, instance, guest::defaults(state, instance.primary)?).keys() {
+        queries.extend(instance.nodes().map(|node| (node, TypedQuery::free_space(pool).into())));
     }
     Ok(queries)
 }
@@ -417,18 +419,12 @@ fn check_disks(
         Some(_) => guest::check_stopped(state, facts, old, "remove a disk")?,
         None => {}
     }
-    for (pool, needed, query) in required_space(op, old, guest::cluster(state)?) {
+    for (pool, needed) in required_space(op, old, guest::defaults(state, old.primary)?) {
         for node in old.nodes().filter_map(|node| state.nodes.get(&node)) {
-            let free = require_answer(facts, node, &query)?;
+            let free = require_answer(facts, node, &TypedQuery::free_space(&pool))?;
             let node = &node.name;
             if *free < needed {
-                return Err(crate::steps::links::no_space_error(
-                    old.disk_template,
-                    pool,
-                    node,
-                    needed,
-                    *free,
-                ));
+                return Err(crate::steps::links::no_space_error(&pool, node, needed, *free));
             }
         }
     }

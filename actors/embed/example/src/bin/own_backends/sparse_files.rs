@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use gantry_embed::BoxFuture;
 use gantry_embed::host::fs::durable;
 use gantry_embed::host::{Device, Pool, run_blocking};
+use gantry_embed::model::config::disks::StoragePool;
 use gantry_embed::model::config::{DiskTemplate, Volume};
 use gantry_embed::model::rpc::calls::{DiskCreate, Recovery};
 use gantry_embed::storage::{
@@ -129,7 +130,10 @@ impl Storage for SparseFiles {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn pool_space<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
+    fn pool_space<'a>(
+        &'a self,
+        _pool: &'a StoragePool,
+    ) -> BoxFuture<'a, Result<PoolSpace, StorageError>> {
         Box::pin(async { Ok(PoolSpace::UNLIMITED) })
     }
 

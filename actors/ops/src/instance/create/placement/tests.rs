@@ -1,5 +1,8 @@
 //! Tests of automatic instance placement.
 
+use std::sync::Arc;
+
+use gantry_model::config::Node;
 use gantry_model::config::{DiskTemplate, Instance, InstancePolicy, NodeGroup, SpecBounds};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{GroupUuid, InstanceUuid};

@@ -1,0 +1,77 @@
+//! Checks that every node can use a Ceph pool or a Gluster volume before new disks go there.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, Defaults, Node};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
+use gantry_model::verify::{Code, HealthCheck, Problem};
+
+use super::node_checks::online_hosts;
+use crate::steps::pools;
+use crate::{format_names, wrong_state};
+
+/// The codes of the problems that checking a pool can find.
+const STORAGE_CODES: [Code; 3] =
+    [Code::NodeStorage, Code::NodeFileStoragePaths, Code::GroupStorage];
+
+/// The check of the pools that are new for `node`; `None` if there are none.
+fn query_for(state: &ClusterState, node: &Node, old: &Cluster, new: &Cluster) -> Option<FactQuery> {
+    let group = state.groups.get(&node.group).map(AsRef::as_ref);
+    let known: Vec<_> = pools::for_new_disks(Defaults { cluster: old, group }).collect();
+    let pools = pools::for_new_disks(Defaults { cluster: new, group });
+    let pools: Vec<_> = pools.filter(|pool| !known.contains(pool)).collect();
+    if pools.is_empty() {
+        return None;
+    }
+    Some(FactQuery::HealthCheck(Box::new(HealthCheck { pools, ..HealthCheck::default() })))
+}
+
+pub(super) fn queries(
+    state: &ClusterState,
+    old: &Cluster,
+    new: &Cluster,
+) -> Vec<(NodeUuid, FactQuery)> {
+    let query = |node: &Node| Some((node.uuid, query_for(state, node, old, new)?));
+    online_hosts(state).filter_map(query).collect()
+}
+
+/// Refuses a pool that a node cannot use, and names all that is missing on all nodes. Returns
+/// warnings about the state of the storage, and about nodes that could not be queried.
+pub(super) fn check(
+    state: &ClusterState,
+    facts: &Facts,
+    old: &Cluster,
+    new: &Cluster,
+) -> Result<Vec<String>, Fault> {
+    let mut warnings = Vec::new();
+    let mut problems: Vec<(&Problem, Vec<&Node>)> = Vec::new();
+    for node in online_hosts(state) {
+        let Some(query) = query_for(state, node, old, new) else { continue };
+        let Some(Fact::HealthReport(report)) = facts.get(node.uuid, &query) else {
+            warnings.push(format!(" - WARNING: Node {} could not check the storage", node.name));
+            continue;
+        };
+        for problem in report.problems.iter().filter(|found| STORAGE_CODES.contains(&found.code)) {
+            match problems.iter_mut().find(|(known, _)| *known == problem) {
+                Some((_, nodes)) => nodes.push(node),
+                None => problems.push((problem, vec![node])),
+            }
+        }
+    }
+    let mut errors = Vec::new();
+    for (Problem { code, is_error, text, fix, .. }, nodes) in problems {
+        let names = format_names(nodes.iter().map(|node| &node.name)).unwrap_or_default();
+        if *code == Code::GroupStorage {
+            warnings.push(format!(" - WARNING: {text}; {fix}"));
+        } else if *is_error {
+            errors.push(format!("{names}: {text}; {fix}"));
+        } else {
+            warnings.push(format!(" - WARNING: {names}: {text}; {fix}"));
+        }
+    }
+    if errors.is_empty() {
+        return Ok(warnings);
+    }
+    Err(wrong_state(format!("not all nodes can use the storage:\n{}", errors.join("\n"))))
+}

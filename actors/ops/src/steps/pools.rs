@@ -1,0 +1,42 @@
+//! Finds the pools in storage clusters that nodes must be able to use.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::StoragePool;
+use gantry_model::config::{Cluster, Defaults, Node};
+use gantry_model::ids::GroupUuid;
+
+/// The pools of each node group: those for new disks, and those that hold disks of its instances.
+/// Any node of the group may have to take such an instance over.
+pub(crate) struct ClusterPools(BTreeMap<GroupUuid, BTreeSet<StoragePool>>);
+
+impl ClusterPools {
+    pub(crate) fn collect(state: &ClusterState, cluster: &Cluster) -> Self {
+        let mut by_group = BTreeMap::<_, BTreeSet<_>>::new();
+        for group in state.groups.values() {
+            let defaults = Defaults { cluster, group: Some(group) };
+            by_group.insert(group.uuid, for_new_disks(defaults).collect());
+        }
+        for instance in state.instances.values() {
+            for disk in instance.disks.iter().filter(|disk| disk.template().is_in_storage_cluster())
+            {
+                let Some(group) = state.group_of(instance.primary) else { continue };
+                by_group.entry(group).or_default().insert(disk.location.storage_pool());
+            }
+        }
+        Self(by_group)
+    }
+
+    /// Empty for a node that runs no guests.
+    pub(crate) fn needed_on(&self, node: &Node) -> impl Iterator<Item = &StoragePool> {
+        self.0.get(&node.group).filter(|_| node.runs_guests()).into_iter().flatten()
+    }
+}
+
+/// The pools in storage clusters to which new disks of the enabled templates go.
+pub(crate) fn for_new_disks(defaults: Defaults<'_>) -> impl Iterator<Item = StoragePool> {
+    let enabled = defaults.cluster.enabled_disk_templates.iter();
+    let remote = enabled.filter(|template| template.is_in_storage_cluster());
+    remote.map(move |template| StoragePool::for_new_disks(*template, None, defaults))
+}
