@@ -35,6 +35,7 @@ mod sequences;
 mod services;
 mod settings;
 mod shared;
+mod site_storage;
 mod slow_network;
 mod smoke;
 mod thin;

@@ -43,6 +43,8 @@ pub enum Hardware {
     Watchdog,
     /// Like `Plain`, with the programs of Debian 13: Ganeti 3.1 and QEMU 10, but no Ceph or Xen.
     Ganeti,
+    /// Like `Plain`, with the storage of Debian 13: Ceph 18, Gluster 11, RAID, iSCSI and multipath.
+    Storage,
 }
 
 impl Hardware {
@@ -61,6 +63,7 @@ impl Hardware {
             Self::XenForHvm => vec![("GANTRY_LAB_XEN", "multi"), ("GANTRY_LAB_SVM", "1")],
             Self::Watchdog => vec![("GANTRY_LAB_WATCHDOG", "1")],
             Self::Ganeti => vec![("GANTRY_LAB_GANETI", "1")],
+            Self::Storage => vec![("GANTRY_LAB_STORAGE", "1")],
         }
     }
 

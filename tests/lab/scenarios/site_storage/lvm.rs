@@ -1,0 +1,92 @@
+//! LVM on a RAID array and on a LUN with two paths, and a thin pool whose metadata are full.
+
+use gantry_lab::{Hardware, Machine, boot, form_cluster};
+
+use super::{VERIFY, Writer, add_writer};
+
+/// The LUN is a file, because LVM would find a second copy of the group on a device.
+const CREATE_LUN: &str = "modprobe -a dm-multipath dm-service-time iscsi_tcp sd_mod
+truncate -s 200M /srv/lun
+tgtd
+until tgtadm --op new --mode target --tid 1 -T iqn.2027-01.example:lun; do :; done
+tgtadm --op new --mode logicalunit --tid 1 --lun 1 -b /srv/lun
+tgtadm --op bind --mode target --tid 1 -I ALL
+echo InitiatorName=iqn.2027-01.example:lab1 >/etc/iscsi/initiatorname.iscsi
+iscsid
+for portal in 192.0.2.1 198.51.100.1; do
+  iscsiadm -m node -T iqn.2027-01.example:lun -p $portal -o new
+done
+iscsiadm -m node --login
+until [ -b /dev/sda -a -b /dev/sdb ]; do udevadm settle; done
+udevadm settle
+multipathd
+multipath /dev/sda";
+
+fn start_writer(lab: &Machine, template: &str) -> Writer {
+    form_cluster(std::slice::from_ref(lab), &format!("--enabled-disk-templates {template}"));
+    add_writer(lab, "-n lab1");
+    let mut writer = Writer::default();
+    writer.assert_continues(lab);
+    lab.run(VERIFY).assert_lacks("xenvg");
+    writer
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_guest_outlives_a_disk_of_an_array() {
+    let [lab] = boot(Hardware::Storage);
+    lab.run(
+        "modprobe raid1; mdadm --create /dev/md0 --run --assume-clean -l1 -n2 -e1.0 /dev/vd[bc]",
+    );
+    lab.run("dmsetup version; vgcreate -q xenvg /dev/md0");
+    let mut writer = start_writer(&lab, "plain");
+
+    lab.run("mdadm /dev/md0 --fail /dev/vdb");
+    lab.run(VERIFY).assert_matches("WARNING: .* RAID array md0 of volume group xenvg is degraded");
+    lab.run("gantry instance grow-disk web1 0 8M");
+    writer.assert_nothing_is_lost(&lab);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_guest_outlives_a_path() {
+    let [lab] = boot(Hardware::Storage);
+    lab.run(CREATE_LUN);
+    lab.wait_for("multipath -ll | grep -c 'active ready'", "^2$");
+    lab.run("udevadm settle; vgcreate -q xenvg /dev/mapper/3*");
+    let mut writer = start_writer(&lab, "plain");
+
+    for portal in ["192.0.2.1", "198.51.100.1"] {
+        lab.run(&format!("iscsiadm -m node -p {portal} --logout"));
+        lab.wait_for(VERIFY, "WARNING: .* multipath device .* has only one working path");
+        lab.run("gantry instance grow-disk web1 0 8M");
+        writer.assert_continues(&lab);
+        lab.run(&format!("iscsiadm -m node -p {portal} --login"));
+        lab.wait_for(&format!("({VERIFY}) | grep -c multipath || true"), "^0$");
+    }
+    writer.assert_nothing_is_lost(&lab);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn full_metadata_pause_the_guest_until_they_grow() {
+    let [lab] = boot(Hardware::Storage);
+    lab.run("dmsetup version; vgcreate -q -s 1M xenvg /dev/vdb");
+    lab.run("lvcreate -q -T -L 64M --poolmetadatasize 2M xenvg/thin");
+    form_cluster(std::slice::from_ref(&lab), "--enabled-disk-templates thin");
+    lab.add_guest("-s 12M --no-start");
+    // Because of the snapshot, the guest's first write needs a new block. Each empty thin device
+    // takes one block of the metadata.
+    lab.run("gantry instance snapshot web1");
+    lab.run(
+        "for n in {100..2000}; do dmsetup message xenvg-thin-tpool 0 create_thin $n || break; done",
+    );
+    lab.wait_for(VERIFY, "ERROR: .* metadata of its thin pool are 100% full.*poolmetadatasize");
+    let add = "gantry instance add -n lab1 --no-nics --no-install -s 4M web2";
+    lab.assert_fails(add, "not enough space.*poolmetadatasize");
+
+    lab.run("gantry instance startup web1");
+    lab.wait_for("gantry instance info web1", "it is paused");
+    lab.run("lvextend -q --poolmetadatasize +8M xenvg/thin; gantry instance startup web1");
+    lab.wait_for_guest_boot(1);
+}
