@@ -8,8 +8,11 @@ use super::{VERIFY, Writer, add_writer};
 const ATTACH: &str =
     "gantry cluster modify --enabled-disk-templates gluster,file -D gluster:host=lab3+lab1";
 
-const CREATE_VOLUME: &str =
-    "for n in 1 2 3; do mkdir /srv/b$n; mount -t tmpfs -o size=200M b /srv/b$n; done
+const CREATE_VOLUME: &str = "modprobe loop
+for n in 1 2 3; do
+  mke2fs -q -t ext4 /srv/b$n.img 200M
+  mount --mkdir -o loop /srv/b$n.img /srv/b$n
+done
 gluster --mode=script volume create gv0 replica 3 lab1:/srv/b{1,2,3}/brick force
 gluster volume set gv0 group virt
 gluster volume set gv0 features.shard-block-size 4MB
@@ -28,7 +31,7 @@ fn a_guest_outlives_a_brick_and_then_runs_from_the_healed_one() {
     lab1.run(CREATE_VOLUME);
     lab1.run(ATTACH);
     lab1.run("gantry node list-storage --no-headers -t gluster -o name,size lab2")
-        .assert_matches("^gv0 +200M");
+        .assert_matches(r"^gv0 +1[78]\dM");
     let too_large = "gantry instance add --no-nics --no-install -n lab1 -s 300M web2";
     lab1.assert_fails(too_large, "not enough space in Gluster volume gv0");
     add_writer(lab1, "-t gluster -n lab2");
