@@ -75,7 +75,7 @@ impl Content {
             let file = open(device)?;
             image.copy_to(&Target { writer: BulkWriter::new(&file), path: device, size_bytes })
         };
-        self.with_device(storage, disk, "write an image", write).await?;
+        with_device(&*self.blocking, storage, disk, "write an image", write).await?;
         Ok(format)
     }
 
@@ -105,7 +105,7 @@ impl Content {
             let copied = BulkWriter::new(&file).copy(&source, image_bytes);
             copied.and_then(|()| file.sync_all()).map_err(io_error("write an image to", device))
         };
-        self.with_device(storage, disk, "write an image", write).await
+        with_device(&*self.blocking, storage, disk, "write an image", write).await
     }
 
     /// Makes a range of a disk read as zeros, and flushes the disk. A range that reaches the end of
@@ -135,7 +135,7 @@ impl Content {
             wipe_device(&file, range, is_thin).map_err(io_error("wipe", device))
         };
         storage.deallocate(disk, offset, size).await?;
-        self.with_device(storage, disk, "wipe a disk", wipe).await
+        with_device(&*self.blocking, storage, disk, "wipe a disk", wipe).await
     }
 
     /// Copies a disk or snapshot to the start of another disk on this node, and verifies the copy.
@@ -159,7 +159,8 @@ impl Content {
             copy_device(&source, &open(device)?, is_thin)
                 .map_err(io_error("copy a disk to", device))
         };
-        let copied = self.with_device(target_storage, target, "copy a disk", copy).await;
+        let copied =
+            with_device(&*self.blocking, target_storage, target, "copy a disk", copy).await;
         copied.and(source_storage.detach(source).await)
     }
 
@@ -180,40 +181,46 @@ impl Content {
         self.run_blocking("reserve space", reserve).await
     }
 
-    /// Attaches a disk, runs `work` on its device, and detaches the disk. A disk that was already
-    /// in use stays attached: a guest keeps its disk while newly added space is wiped.
-    async fn with_device(
-        &self,
-        storage: &dyn Storage,
-        disk: &Volume,
-        action: &'static str,
-        work: impl FnOnce(&Path) -> Result<(), StorageError> + Send + 'static,
-    ) -> Result<(), StorageError> {
-        let was_in_use = match storage.capabilities().mirror {
-            Some(mirror) => mirror.state(disk).await?.role.is_some_and(|role| role != Secondary),
-            None => storage.find(disk).await?.is_some_and(|found| found.in_use),
-        };
-        let device = attach(storage, disk).await?;
-        let result = self.run_blocking(action, move || {
-            let _guard = DeviceLock::acquire(&device);
-            work(&device)
-        });
-        let result = result.await;
-        let detached = if was_in_use { Ok(()) } else { storage.detach(disk).await };
-        result.and(detached)
-    }
-
     /// Runs `work` on the blocking thread pool. `action` describes it in error messages.
     pub fn run_blocking<'a, T: Send + 'static>(
         &'a self,
         action: &'static str,
         work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
     ) -> BoxFuture<'a, Result<T, StorageError>> {
-        Box::pin(async move {
-            let result = run_blocking(&*self.blocking, work).await;
-            result.map_err(|source| StorageError::NoThread { attempt: action, source })?
-        })
+        Box::pin(run(&*self.blocking, action, work))
     }
+}
+
+pub(crate) async fn run<T: Send + 'static>(
+    blocking: &dyn Blocking,
+    action: &'static str,
+    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, StorageError> {
+    let result = run_blocking(blocking, work).await;
+    result.map_err(|source| StorageError::NoThread { attempt: action, source })?
+}
+
+/// Attaches a disk, runs `work` on its device, and detaches the disk. A disk that was already
+/// in use stays attached: a guest keeps its disk while newly added space is wiped.
+pub(crate) async fn with_device(
+    blocking: &dyn Blocking,
+    storage: &dyn Storage,
+    disk: &Volume,
+    action: &'static str,
+    work: impl FnOnce(&Path) -> Result<(), StorageError> + Send + 'static,
+) -> Result<(), StorageError> {
+    let was_in_use = match storage.capabilities().mirror {
+        Some(mirror) => mirror.state(disk).await?.role.is_some_and(|role| role != Secondary),
+        None => storage.find(disk).await?.is_some_and(|found| found.in_use),
+    };
+    let device = attach(storage, disk).await?;
+    let result = run(blocking, action, move || {
+        let _guard = DeviceLock::acquire(&device);
+        work(&device)
+    });
+    let result = result.await;
+    let detached = if was_in_use { Ok(()) } else { storage.detach(disk).await };
+    result.and(detached)
 }
 
 /// Copies the whole source device, regardless of the disk size in the configuration.
@@ -251,7 +258,7 @@ fn wipe_device(file: &File, range: Range<u64>, is_thin: bool) -> io::Result<()> 
     file.sync_all()
 }
 
-async fn attach(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, StorageError> {
+pub(crate) async fn attach(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, StorageError> {
     match storage.attach(disk).await? {
         Device::Path(path) => Ok(path),
         Device::Record | Device::Rbd(_) => {
@@ -260,12 +267,15 @@ async fn attach(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, Storage
     }
 }
 
-fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
+pub(crate) fn io_error(
+    attempt: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> StorageError {
     let path: PathBuf = path.to_owned();
     move |source| StorageError::Io { attempt, path, source }
 }
 
-fn open(device: &Path) -> Result<File, StorageError> {
+pub(crate) fn open(device: &Path) -> Result<File, StorageError> {
     let file = File::options().read(true).write(true).open(device);
     let file = file.map_err(io_error("open", device))?;
     file_locks::lock_for_writing(&file).map_err(io_error("lock", device))?;

@@ -400,7 +400,17 @@ fn disks_and_guests_match_the_configuration_after_every_opcode() {
         fixture.run(sample.op);
         let instances = || fixture.state.instances.values();
         let disks = instances().flat_map(|instance| {
-            let disks_on = |node| instance.disks.iter().map(move |disk| (node, disk.uuid));
+            let disks_on = |node| {
+                let snapshots = instance.snapshots.iter().flat_map(move |snapshot| {
+                    let disks = instance.volumes_in(snapshot, node).into_iter();
+                    disks.filter_map(|disk| disk.snapshot_volume(snapshot.uuid))
+                });
+                instance
+                    .volumes(node)
+                    .into_iter()
+                    .chain(snapshots)
+                    .map(move |disk| (node, disk.uuid))
+            };
             instance.nodes().flat_map(disks_on).collect::<Vec<_>>()
         });
         let actual: BTreeSet<_> = fixture.nodes.disks.keys().copied().collect();

@@ -36,6 +36,8 @@ pub enum CopyTarget<'a> {
     Disk(&'a Volume, Device),
     /// An empty file, which stays sparse.
     File(PathBuf),
+    /// A block device with any content. It may be larger than the disk.
+    Device(PathBuf),
     /// The disk with the copy's id, exported by [`LiveCopy::export`] on another node.
     Remote(&'a dyn MigrationChannel),
 }

@@ -118,7 +118,7 @@ async fn fill_clone(storage: &dyn Storage, from: &Volume, id: SnapshotUuid, clon
     let Device::Path(target) = storage.attach(clone).await.expect("attaches") else {
         panic!("a disk with snapshots has data")
     };
-    copy_range(&source, &target, 0..clone.size.bytes(), TargetContent::Zeros).expect("copied");
+    copy_range(&source, &target, 0..clone.size.bytes(), TargetContent::Unknown).expect("copied");
     snapshots.close_snapshot(from, id).await.expect("closes");
 }
 

@@ -24,8 +24,8 @@ type StorageFuture<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 /// A backend that supports user snapshots.
 pub trait UserSnapshots: Send + Sync {
     /// Checks that there is enough free space. If [`UserSnapshots::take`] would have to copy the
-    /// disk, this returns an empty file of the disk's size. Copying the disk into that file creates
-    /// the snapshot.
+    /// disk, this returns an empty file of the disk's size, or a device of at least that size.
+    /// Copying the whole disk into it creates the snapshot.
     fn prepare<'a>(
         &'a self,
         disk: &'a Volume,

@@ -33,6 +33,7 @@ use crate::contract::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Sus
 use crate::contract::rename::Rename;
 use crate::contract::{AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage};
 use crate::error::StorageError;
+use crate::lvm::snapshot_volumes::OnLogicalVolumes;
 use crate::lvm::{LvmStorage, OWNER_TAG};
 
 /// How long a replica waits for its peer before it is used alone. DRBD tries to connect every ten
@@ -131,7 +132,8 @@ impl Storage for DrbdStorage {
         let grow = Some(self as _);
         let rename = Some(self as _);
         let mirror = Some(self as _);
-        Capabilities { grow, rename, mirror, ..Capabilities::default() }
+        let user_snapshots = Some(self as _);
+        Capabilities { grow, rename, mirror, user_snapshots, ..Capabilities::default() }
     }
 
     fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
@@ -180,6 +182,7 @@ impl Storage for DrbdStorage {
         Box::pin(async {
             let resource = self.resource(disk)?;
             self.release(&resource).await?;
+            self.lvm.remove_snapshots(disk).await?;
             let removed = self.lvm.tools.remove(resource.data).await;
             self.lvm.set_cached_pools(None);
             removed
@@ -208,6 +211,13 @@ impl Storage for DrbdStorage {
                 Recovery::Unknown(fault.one_line())
             })
         })
+    }
+}
+
+/// Each node has its own copy of a snapshot, which DRBD does not replicate.
+impl OnLogicalVolumes for DrbdStorage {
+    fn lvm(&self) -> &LvmStorage {
+        &self.lvm
     }
 }
 

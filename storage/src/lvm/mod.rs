@@ -12,6 +12,7 @@ mod health;
 pub(crate) mod report;
 mod setup;
 mod snapshot;
+pub(crate) mod snapshot_volumes;
 mod thin;
 pub(crate) mod tools;
 
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{CommandRunner, Device};
+use gantry_host::{Blocking, CommandRunner, Device, Pool};
 use gantry_model::config::disks::{DiskProblem, StoragePool};
 use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::errors::Fault;
@@ -50,6 +51,8 @@ pub(crate) const OWNER_TAG: &str = "originstname+";
 /// The logical volumes in all volume groups of a node.
 pub struct LvmStorage {
     pub(crate) tools: LvmTools,
+    /// Where snapshots are copied.
+    blocking: Arc<dyn Blocking>,
     pools: Mutex<Option<CachedPools>>,
     volume_cache: Mutex<Option<health::CachedVolumes>>,
     /// Held from selecting empty physical volumes until the new volume has been created on them.
@@ -71,6 +74,7 @@ impl LvmStorage {
     pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
         Self {
             tools: LvmTools::new(runner),
+            blocking: Arc::new(Pool),
             pools: Mutex::default(),
             volume_cache: Mutex::default(),
             allocation_lock: tokio::sync::Mutex::default(),
@@ -130,7 +134,7 @@ impl LvmStorage {
         // Every LVM command scans all devices, so the common case runs only `lvcreate`. If that
         // fails but the volume exists, an earlier attempt has created it.
         let name = name_of(disk)?;
-        let result = self.run_lvcreate(new).await;
+        let result = self.run_lvcreate(disk, format!("{OWNER_TAG}{}", new.owner)).await;
         if matches!(result, Ok(true)) {
             return Ok(AllocatedSpace { size_bytes: disk.size.bytes(), reads_as_zeros: false });
         }
@@ -141,10 +145,8 @@ impl LvmStorage {
     }
 
     /// Runs `lvcreate`. Returns whether the volume is known to have exactly the disk's size.
-    async fn run_lvcreate(&self, new: &DiskCreate) -> Result<bool, StorageError> {
-        let disk = &new.disk;
-        let name = name_of(&new.disk)?;
-        let tag = format!("{OWNER_TAG}{}", new.owner);
+    async fn run_lvcreate(&self, disk: &Volume, tag: String) -> Result<bool, StorageError> {
+        let name = name_of(disk)?;
         if let Some(spindles) = disk.location.spindles() {
             return self.create_exclusive(disk, spindles, &tag).await.map(|()| false);
         }
@@ -276,6 +278,7 @@ impl Storage for LvmStorage {
             grow: Some(self),
             rename: Some(self),
             snapshot: Some(self),
+            user_snapshots: Some(self),
             groups: Some(groups),
             ..Capabilities::default()
         }
@@ -322,7 +325,9 @@ impl Storage for LvmStorage {
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            let removed = self.tools.remove(name_of(disk)?).await;
+            let name = name_of(disk)?;
+            self.remove_snapshots(disk).await?;
+            let removed = self.tools.remove(name).await;
             self.set_cached_pools(None);
             removed
         })

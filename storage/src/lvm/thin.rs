@@ -146,17 +146,7 @@ impl Storage for ThinStorage {
     }
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
-        Box::pin(async {
-            let tools = &self.0.tools;
-            let group = name_of(disk)?.group;
-            let prefix = snapshot_volume_name(disk, "");
-            for volume in tools.list_volumes_with_health().await? {
-                if volume.vg_name == group && volume.lv_name.starts_with(&prefix) {
-                    tools.remove(VolumeName { group, volume: &volume.lv_name }).await?;
-                }
-            }
-            self.0.remove(disk).await
-        })
+        self.0.remove(disk)
     }
 
     fn find<'a>(

@@ -104,12 +104,14 @@ pub struct Snapshot {
 }
 
 /// An `incomplete` snapshot can only be removed. After `reverting`, the revert must be repeated.
+/// An `unavailable` one is not on the primary node; replacing the disks copies it there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotState {
     Incomplete,
     Ready,
     Reverting,
+    Unavailable,
 }
 
 /// What the guest was doing when its disks were captured. `running` is like a power cut.

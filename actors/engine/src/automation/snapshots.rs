@@ -107,7 +107,7 @@ fn pending_work(instance: &Instance, now: Timestamp) -> Result<PendingWork<'_>, 
         SnapshotState::Incomplete => true,
         // After the clock was set back, the due one is not the latest, and would be taken forever.
         SnapshotState::Ready => !kept.contains(&id(snapshot)) && snapshot.name != due_name,
-        SnapshotState::Reverting => false,
+        SnapshotState::Reverting | SnapshotState::Unavailable => false,
     });
     let is_missing = scheduled().all(|snapshot| snapshot.name != due_name);
     Ok(PendingWork { missing: is_missing.then_some(due_name), expired })

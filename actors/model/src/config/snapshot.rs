@@ -1,8 +1,12 @@
 //! Snapshots of the disks of an instance. They contain neither its memory nor its configuration.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{DiskUuid, SnapshotUuid};
+use super::disks::DiskLocation;
+use super::{DiskMode, Instance, Volume};
+use crate::ids::{DiskUuid, NodeUuid, SnapshotUuid};
 use crate::units::Timestamp;
 
 /// Maximum number of snapshots of one instance. Each is part of the instance's record, and slows
@@ -32,13 +36,59 @@ pub struct Snapshot {
     /// Whether the instance's schedule took it. Only such snapshots are removed automatically.
     #[serde(default)]
     pub is_scheduled: bool,
+    /// The nodes of a replicated instance that have no complete copy of it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_on: BTreeSet<NodeUuid>,
 }
 
 impl Snapshot {
+    /// Whether this node of its instance has all of its data.
+    #[must_use]
+    pub fn is_on(&self, node: NodeUuid) -> bool {
+        self.state != SnapshotState::Incomplete && !self.missing_on.contains(&node)
+    }
+
     /// The name of the scheduled snapshot that is due at this time, such as `auto-20261231-0230Z`.
     #[must_use]
     pub fn scheduled_name(due: Timestamp) -> String {
         due.to_jiff().strftime("auto-%Y%m%d-%H%MZ").to_string()
+    }
+}
+
+impl Instance {
+    /// The snapshots, with the state that users see.
+    #[must_use]
+    pub fn snapshots_for_users(&self) -> Vec<Snapshot> {
+        let mut snapshots = self.snapshots.clone();
+        for snapshot in &mut snapshots {
+            if snapshot.state == SnapshotState::Ready && !snapshot.is_on(self.primary) {
+                snapshot.state = SnapshotState::Unavailable;
+            }
+        }
+        snapshots
+    }
+
+    /// The disks that `snapshot` has captured, as `node` sees them.
+    #[must_use]
+    pub fn volumes_in(&self, snapshot: &Snapshot, node: NodeUuid) -> Vec<Volume> {
+        let mut volumes = self.volumes(node);
+        volumes.retain(|volume| snapshot.disks.contains(&volume.uuid));
+        volumes
+    }
+}
+
+impl Volume {
+    /// The `plain` volume that holds a snapshot of this disk. It need not exist. `None` if the
+    /// template keeps its snapshots in another way.
+    #[must_use]
+    pub fn snapshot_volume(&self, id: SnapshotUuid) -> Option<Self> {
+        let has_volumes = self.template().features().snapshots_are_volumes;
+        let mut volume = self.data_volume().filter(|_| has_volumes)?;
+        if let DiskLocation::Plain { name, .. } = &mut volume.location {
+            *name = format!("{}.snap.{id}", self.uuid);
+        }
+        let uuid = DiskUuid(uuid::Uuid::from_u128(self.uuid.0.as_u128() ^ id.0.as_u128()));
+        Some(Self { uuid, mode: DiskMode::Rw, firmware: None, ..volume })
     }
 }
 
@@ -52,6 +102,8 @@ pub enum SnapshotState {
     Ready,
     /// Only some of the disks may have been reverted yet, so the instance must not start.
     Reverting,
+    /// The primary node has no copy of it. Only [`Instance::snapshots_for_users`] has this state.
+    Unavailable,
 }
 
 /// What the guest was doing when a snapshot was taken.

@@ -33,6 +33,8 @@ pub struct HealthCheck {
     pub pools: Vec<StoragePool>,
     /// The disks that must exist.
     pub disks: Vec<Volume>,
+    /// The logical volumes with snapshots that must exist. They are reported like disks.
+    pub snapshot_volumes: Vec<Volume>,
     /// The images of which the node must have a copy.
     #[serde(default)]
     pub images: Vec<(ImageUuid, ImageName)>,

@@ -90,19 +90,24 @@ fn compare(node: &str, check: &HealthCheck, volumes: &[VolumeReport], findings: 
     }
     let mut ids = BTreeSet::new();
     let mut known = BTreeSet::new();
-    for disk in &check.disks {
+    for disk in check.disks.iter().chain(&check.snapshot_volumes) {
         let parts = disk.location.logical_volumes();
         let Some(data) = parts.first() else { continue };
         let is_complete = parts.iter().all(|part| sizes.contains_key(part));
         let size = sizes.get(data).copied().filter(|_| is_complete);
         findings.disks.extend(super::find_defect(disk, size).map(|defect| (disk.uuid, defect)));
-        ids.insert(disk.uuid.to_string());
+        if !disk.template().features().snapshots_are_volumes {
+            ids.insert(disk.uuid.to_string());
+        }
         known.extend(parts);
     }
-    let is_snapshot =
+    let is_thin_snapshot =
         |name: &str| name.split_once(".snap.").is_some_and(|(disk_id, _)| ids.contains(disk_id));
     for &(group, name) in sizes.keys().filter(|volume| !known.contains(*volume)) {
-        if Some(group) == cluster_volume_group(check) && name != THIN_POOL && !is_snapshot(name) {
+        if Some(group) == cluster_volume_group(check)
+            && name != THIN_POOL
+            && !is_thin_snapshot(name)
+        {
             findings.unknown_volumes.push(format!("{group}/{name}"));
         }
     }
@@ -129,6 +134,10 @@ mod tests {
 
     /// Examines these volumes on a node that should have `vg/data` with 8 MiB.
     fn examine_volumes(volumes: &[(&str, &str, u64)]) -> HealthReport {
+        examine_disk(DiskLocation::from_logical_volume("vg".into(), "data".into()), volumes)
+    }
+
+    fn examine_disk(location: DiskLocation, volumes: &[(&str, &str, u64)]) -> HealthReport {
         let disk = Volume {
             uuid: DISK,
             instance: InstanceUuid(Uuid::nil()),
@@ -137,7 +146,7 @@ mod tests {
             mode: DiskMode::Rw,
             replica: None,
             firmware: None,
-            location: DiskLocation::from_logical_volume("vg".into(), "data".into()),
+            location,
         };
         let pools = vec![StoragePool::named(DiskTemplate::Plain, "vg")];
         let report = |&(group, name, size): &(&str, &str, u64)| VolumeReport {
@@ -173,9 +182,17 @@ mod tests {
         let names = ["data", "data_replaced", "thin", &snapshot, "gone.snap.1"];
         let mut volumes = Vec::from(names.map(|name| ("vg", name, 8)));
         volumes.push(("system", "root", 8));
+        let thin = DiskLocation::Thin { group: "vg".into(), name: "data".into() };
         assert_eq!(
-            examine_volumes(&volumes).unknown_volumes,
+            examine_disk(thin, &volumes).unknown_volumes,
             ["vg/data_replaced", "vg/gone.snap.1"]
         );
+    }
+
+    #[test]
+    fn the_volume_of_a_forgotten_snapshot_of_a_plain_disk_is_an_orphan() {
+        let snapshot = format!("{DISK}.snap.1");
+        let report = examine_volumes(&[("vg", "data", 8), ("vg", &snapshot, 8)]);
+        assert_eq!(report.unknown_volumes, [format!("vg/{snapshot}")]);
     }
 }

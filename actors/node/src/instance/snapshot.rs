@@ -95,7 +95,10 @@ async fn take(
         match file.filter(|_| guest.is_some() && is_used) {
             Some(file) => {
                 let id = Uuid::from_u128(call.snapshot.0.as_u128() ^ volume.uuid.0.as_u128());
-                copies.push(DiskCopy { from: volume.uuid, id, target: CopyTarget::File(file) });
+                let is_device = volume.template().features().snapshots_are_volumes;
+                let target =
+                    if is_device { CopyTarget::Device(file) } else { CopyTarget::File(file) };
+                copies.push(DiskCopy { from: volume.uuid, id, target });
             }
             None => others.push(disk),
         }

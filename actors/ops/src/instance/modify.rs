@@ -36,6 +36,7 @@ use super::checks::nics::{address_locks, keep_locks, network_locks};
 use super::checks::osparams::check_new_image;
 use super::create::{create_disk_step, create_replica_step};
 use crate::firewall::locks::{for_nics, for_requests};
+use crate::instance::snapshots::volumes::SnapshotSync;
 use crate::network::overlaps::allocation_locks;
 use crate::steps::allocator::locks_after_selection;
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros, with_allocated_sizes};
@@ -78,6 +79,8 @@ pub struct Plan {
     switches_disks: bool,
     /// Steps on existing disks that run after the configuration change.
     steps_after: Vec<Step>,
+    /// Gives the snapshots to the secondary node that a conversion adds.
+    snapshot_sync: SnapshotSync,
     /// Lines for the job log.
     log_lines: Vec<String>,
     /// Whether the guest is running.
@@ -122,7 +125,7 @@ impl Plan {
 
     /// Whether a conversion gives the new disks the snapshots of the old ones.
     fn copies_snapshots(&self) -> bool {
-        self.new.snapshots != self.old.snapshots
+        self.new.snapshots != self.old.snapshots && self.created_disks().next().is_some()
     }
 
     /// The disks that are created or converted.
@@ -363,6 +366,7 @@ impl LogicalUnit for InstanceSetParams {
             steps
                 .extend(old.nodes().map(|node| discard_step("disk", node, old.volume(disk, node))));
         }
+        steps.extend(plan.snapshot_sync.steps(new, done));
         steps.extend(self.runtime_mem.map(|memory| balloon_step(old, memory)));
         // A change of interfaces still needs the locks of its networks.
         if secondary::uses_allocator(self) && old.nics == new.nics {
@@ -418,6 +422,7 @@ fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Re
         copies: Vec::new(),
         switches_disks: false,
         steps_after: Vec::new(),
+        snapshot_sync: SnapshotSync::default(),
         log_lines: Vec::new(),
     };
     settings::check_protection(op, old)?;
@@ -478,7 +483,7 @@ fn build_deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
         Some(os(new)).filter(|change| *change != os(old)),
         (new.settings != old.settings)
             .then(|| InstanceChange::Settings(Box::new(new.settings.clone()))),
-        plan.copies_snapshots().then(|| InstanceChange::Snapshots(new.snapshots.clone())),
+        (new.snapshots != old.snapshots).then(|| InstanceChange::Snapshots(new.snapshots.clone())),
         (new.former_addresses != old.former_addresses)
             .then(|| InstanceChange::FormerAddresses(new.former_addresses.clone())),
         (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),

@@ -178,14 +178,14 @@ impl LogicalUnit for InstanceMove {
         }
         let mut new =
             Instance { primary: target.uuid, ..disk_sizes::with_actual_sizes(facts, source, old)? };
-        RequiredSpace::for_disks(&new.disks).check(facts, target)?;
+        RequiredSpace::for_instance(&new).check(facts, target)?;
         crate::steps::exclusive::check(state, [target.uuid], &new.disks)?;
         for disk in &mut new.disks {
             disk.origin = Some(disk.stable_id());
             disk.uuid = DiskUuid(guest::derive_uuid(facts, "disk", disk.index));
             disk.location = disk.location.copy_location(disk.uuid, disk.index);
         }
-        new.snapshots = copy::plan(old, &new.disks)?;
+        new.snapshots = copy::plan(old, &new)?;
         let mut spec = GuestSpec { balloon, ..guest::spec_for_target(state, &new, target)? };
         let iso_steps =
             if restarts { cdrom::prepare_start(state, &mut spec, target)? } else { Vec::new() };

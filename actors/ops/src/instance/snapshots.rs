@@ -6,6 +6,7 @@
 use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use serde::{Deserialize, Serialize};
@@ -34,15 +35,27 @@ impl SnapshotPlan {
         Ok(Self { instance: instance.clone(), snapshot: snapshot.clone() })
     }
 
+    /// Fails with `WrongState` unless the primary node has all data of the snapshot.
+    pub(crate) fn check_readable(&self) -> Result<(), Fault> {
+        match copy::find_defect(&self.instance, &self.snapshot) {
+            Some(defect) => Err(wrong_state(format!("instance {}: {defect}", self.instance.name))),
+            None => Ok(()),
+        }
+    }
+
+    /// The call to the primary node.
     pub(crate) fn call(&self, action: SnapshotAction) -> StepAction {
+        self.call_on(self.instance.primary, action)
+    }
+
+    fn call_on(&self, node: NodeUuid, action: SnapshotAction) -> StepAction {
         let Self { instance, snapshot } = self;
-        let mut disks = instance.volumes(instance.primary);
-        disks.retain(|disk| snapshot.disks.contains(&disk.uuid));
+        let disks = instance.volumes_in(snapshot, node);
         let hypervisor = instance.hypervisor();
         let snapshot = snapshot.uuid;
         let call =
             InstanceSnapshot { instance: instance.uuid, hypervisor, snapshot, disks, action };
-        StepAction::call(instance.primary, call)
+        StepAction::call(node, call)
     }
 
     /// Returns the step that stores `updated` in the configuration.
@@ -104,3 +117,4 @@ pub(crate) mod revert;
 pub(crate) mod take;
 #[cfg(test)]
 mod tests;
+pub(crate) mod volumes;

@@ -71,7 +71,12 @@ pub(crate) fn snapshot_op(verb: &str, name: &str) -> OpCode {
 
 /// `web1` is stopped, and has the snapshot `old`.
 pub(crate) fn with_snapshot() -> Fixture {
-    let mut fixture = with_stopped(DiskTemplate::File);
+    with_snapshot_of(DiskTemplate::File)
+}
+
+/// `web1` is stopped, and has the snapshot `old` of one disk of this template.
+pub(crate) fn with_snapshot_of(template: DiskTemplate) -> Fixture {
+    let mut fixture = with_stopped(template);
     fixture.run(snapshot_op("TAKE", "old"));
     Fixture { seed: 9, ..fixture }
 }
@@ -128,6 +133,10 @@ pub(super) fn all() -> Vec<Sample> {
         named("revert to a snapshot", snapshot_op("REVERT", "old"), with_snapshot()),
         named("remove a snapshot", snapshot_op("REMOVE", "old"), with_snapshot()),
         named("move with a snapshot", op("INSTANCE_MOVE", to_node3.clone()), with_snapshot()),
+        named("take a snapshot on DRBD", snapshot_op("TAKE", "new"), with_snapshot_of(Drbd)),
+        named("remove a snapshot on DRBD", snapshot_op("REMOVE", "old"), with_snapshot_of(Drbd)),
+        named("move replicas with a snapshot", replace(new_node.clone()), with_snapshot_of(Drbd)),
+        named("convert to DRBD with a snapshot", convert(Drbd), with_snapshot()),
         named("clone a snapshot", clone_op(json!({ "snapshot_name": "old" })), with_snapshot()),
         named("clone live", clone_op(json!({ "pnode": "node3" })), with_kvm(File)),
         named("clone live on LVM", clone_op(json!({})), with_kvm(Plain)),

@@ -117,6 +117,29 @@ impl RequiredSpace {
         Self(space)
     }
 
+    /// The space that an instance takes on each of its nodes, with the volumes of its snapshots.
+    pub(crate) fn for_instance(instance: &Instance) -> Self {
+        let mut space = Self::for_disks(&instance.disks);
+        for snapshot in &instance.snapshots {
+            let disks = instance.disks.iter();
+            space.add_snapshot(disks.filter(|disk| snapshot.disks.contains(&disk.uuid)));
+        }
+        space
+    }
+
+    /// The space that one more snapshot takes at once.
+    pub(crate) fn for_snapshot(instance: &Instance) -> Self {
+        let mut space = Self(BTreeMap::new());
+        space.add_snapshot(instance.disks.iter());
+        space
+    }
+
+    fn add_snapshot<'a>(&mut self, disks: impl Iterator<Item = &'a Disk>) {
+        for disk in disks.filter(|disk| disk.template().features().snapshots_are_volumes) {
+            self.0.entry(disk.location.storage_pool()).or_insert(MiB(0)).0 += disk.size.0;
+        }
+    }
+
     pub(crate) fn queries(&self, node: NodeUuid) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
         let pools = self.0.keys();
         pools.map(move |pool| (node, TypedQuery::free_space(pool).into()))

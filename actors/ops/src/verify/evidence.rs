@@ -100,6 +100,7 @@ pub fn build_health_checks(
             let disks = instance.disks.iter().filter(|disk| depth.includes(disk));
             if let Some(check) = checks.get_mut(&node) {
                 check.disks.extend(disks.map(|disk| instance.volume(disk, node)));
+                check.snapshot_volumes.extend(super::snapshots::expected_volumes(instance, node));
                 add_providers(check, cluster, instance);
             }
         }

@@ -36,6 +36,7 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         }
         for node in instance.nodes().filter_map(|node| state.nodes.get(&node)) {
             check_on_node(scope, instance, node, findings);
+            super::snapshots::check(scope, instance, node, findings);
             let Some((record, _)) = evidence.health_report(node) else { continue };
             for disk in &instance.disks {
                 let defect = record.disks.get(&disk.uuid);

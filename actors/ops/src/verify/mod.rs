@@ -15,6 +15,7 @@ pub mod incidents;
 mod instances;
 mod nodes;
 mod receivers;
+mod snapshots;
 mod tasks;
 #[cfg(test)]
 mod tests;

@@ -33,7 +33,7 @@ use crate::kvm::qmp::block::{
     MirrorSyncMode, NbdServerStart, NbdServerStop, QueryBlock, QueryBlockExports, QueryJobs,
     SocketAddressLegacy,
 };
-use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, Discard, SocketAddress};
+use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, CacheOptions, Discard, SocketAddress};
 use crate::kvm::qmp::machine::Stop;
 
 type HvFuture<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
@@ -194,6 +194,15 @@ async fn target_blockdev(guest: &AttachedGuest, copy: &DiskCopy<'_>) -> Result<B
             Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(nbd) }
         }
         CopyTarget::Disk(disk, device) => blockdev_options(params, disk, &disk_path(device)?, 0),
+        CopyTarget::Device(path) => {
+            let from = current_disk_node(&record, copy.from)?;
+            let size = virtual_size(&guest.query_block_nodes().await?, &from);
+            let filename = path.display().to_string();
+            let cache = Some(CacheOptions { direct: true, no_flush: false });
+            let device = BlockDriver::HostDevice { filename, aio: None };
+            let file = Box::new(Blockdev { cache, ..Blockdev::new(device) });
+            Blockdev { cache, ..Blockdev::new(BlockDriver::Raw { file, size }) }
+        }
         CopyTarget::File(path) if is_firmware_store_by_id(&record.spec, params, copy.from) => {
             let file = Box::new(Blockdev::file(path));
             Blockdev::new(BlockDriver::Raw { file, size: Some(STORE_BYTES) })

@@ -98,6 +98,7 @@ mod renaming {
 mod snapshots {
     use super::LvmFixture;
     gantry_storage::snapshot_tests!(LvmFixture::new, ignore = "needs a lab machine");
+    gantry_storage::user_snapshot_tests!(LvmFixture::new, ignore = "needs a lab machine");
 }
 
 // covers: D52

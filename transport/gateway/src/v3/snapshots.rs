@@ -21,6 +21,7 @@ pub(super) fn snapshot_items(snapshots: &[Snapshot]) -> Vec<api::Snapshot> {
             SnapshotState::Incomplete => api::SnapshotState::Incomplete,
             SnapshotState::Ready => api::SnapshotState::Ready,
             SnapshotState::Reverting => api::SnapshotState::Reverting,
+            SnapshotState::Unavailable => api::SnapshotState::Unavailable,
         },
         consistency: snapshot.capture.map(views::consistency),
         is_scheduled: snapshot.is_scheduled,

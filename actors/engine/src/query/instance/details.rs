@@ -95,7 +95,7 @@ pub fn instance_details(
         nics: instance.nics.iter().map(nic_details).collect(),
         disk_template: instance.disk_template,
         disks,
-        snapshots: instance.snapshots.clone(),
+        snapshots: instance.snapshots_for_users(),
         observed: with_live_data(observed, |live| observe(state, live, instance)),
     })
 }

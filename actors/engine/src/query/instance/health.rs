@@ -124,6 +124,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Snapshot_details",
         Other,
         "For each snapshot its name, UUID, time, disks, state, and what the guest was doing",
-        |_, _, instance| list(instance.snapshots.iter().map(|snapshot| json!(snapshot)))
+        |_, _, instance| list(
+            instance.snapshots_for_users().iter().map(|snapshot| json!(snapshot))
+        )
     ),
 ];

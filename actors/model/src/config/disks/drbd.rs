@@ -117,6 +117,8 @@ impl InheritedValue for DrbdBarriers {
 pub(crate) const RULES: Rules = Rules {
     features: Features {
         backing: Backing::VolumeGroup,
+        user_snapshots: true,
+        snapshots_are_volumes: true,
         network_replication: true,
         in_place_conversion: Some(DiskTemplate::Plain),
         pool_setting: Some("vg_name"),

@@ -11,6 +11,8 @@ pub struct Features {
     pub adopts: bool,
     /// Whether users can keep snapshots.
     pub user_snapshots: bool,
+    /// Whether a snapshot is a full copy in a logical volume of its own, on each node of the disk.
+    pub snapshots_are_volumes: bool,
     /// Whether a clone can share blocks only with a snapshot, and not with the disk itself.
     pub clones_need_snapshot: bool,
     /// Whether the storage reports which blocks have changed since a checkpoint.
@@ -52,6 +54,7 @@ impl Features {
         backing: Backing::Other,
         adopts: false,
         user_snapshots: false,
+        snapshots_are_volumes: false,
         clones_need_snapshot: false,
         tracks_changes: false,
         userspace_access: false,

@@ -15,6 +15,8 @@ pub(crate) const RULES: Rules = Rules {
     features: Features {
         backing: Backing::VolumeGroup,
         adopts: true,
+        user_snapshots: true,
+        snapshots_are_volumes: true,
         spindles: true,
         in_place_conversion: Some(DiskTemplate::Drbd),
         pool_setting: Some("vg_name"),

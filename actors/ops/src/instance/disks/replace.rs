@@ -6,12 +6,12 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Disk, Instance, MirrorRole, Node};
-use gantry_model::deltas::{Hardware, InstanceChange};
+use gantry_model::config::{Disk, Instance, MirrorRole, Node, Snapshot};
+use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::{LockMode, LockName};
-use gantry_model::jobs::steps::{Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
 use gantry_model::rpc::calls::{DiskAwaitSync, ReplicaChange};
 use gantry_model::rpc::facts::{DiskCapacity, Fact, FactQuery, Facts, TypedQuery};
@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::instance::create::create_replica_step;
+use crate::instance::snapshots::volumes::{SnapshotSync, with_new_secondary};
 use crate::steps::allocator::{AllocationRequest, RequestKind, allocable_nodes, check_iallocator};
 use crate::steps::links::RequiredSpace;
 use crate::steps::mirror::{Replicas, check_usable, discard_step};
@@ -39,6 +40,8 @@ pub struct Plan {
     /// The instance before the change, with the real sizes of its disks.
     instance: Instance,
     replacement: Replacement,
+    /// Gives the new storage its snapshots, once it has the disks.
+    snapshots: SnapshotSync,
     /// The first lines of the job log.
     log_lines: Vec<String>,
 }
@@ -138,7 +141,7 @@ fn allocator_request<'a>(
 ) -> Result<AllocationRequest<'a>, Fault> {
     let cluster = guest::cluster(state)?;
     let (instance, _) = find_instance_and_secondary(op, state)?;
-    let space = RequiredSpace::for_disks(&instance.disks);
+    let space = RequiredSpace::for_instance(instance);
     let mut nodes = find_target_nodes(op, state)?;
     nodes.retain(|node| facts.answer(node.uuid, &TypedQuery::node()).is_some());
     nodes.retain(|node| space.check(facts, node).is_ok());
@@ -226,7 +229,12 @@ impl LogicalUnit for InstanceReplaceDisks {
             ReplaceMode::NewSecondary => plan_new_secondary(self, state, facts, &mut log_lines)?,
             _ => plan_renewal(self, state, facts, &mut log_lines)?,
         };
-        Ok(Plan { instance: with_real_sizes(instance, facts), replacement, log_lines })
+        let snapshots = match &replacement {
+            Replacement::Nothing => SnapshotSync::plan(state, instance),
+            Replacement::Renew { node, .. } => SnapshotSync::plan(state, instance).renewing(*node),
+            Replacement::Move { new, .. } => SnapshotSync::plan(state, new),
+        };
+        Ok(Plan { instance: with_real_sizes(instance, facts), replacement, snapshots, log_lines })
     }
 
     fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
@@ -261,14 +269,19 @@ impl LogicalUnit for InstanceReplaceDisks {
         let keeps_old = !self.early_release;
         let mut script = StepBuilder::with_lines(plan.log_lines.clone());
         script.add_all(match &plan.replacement {
-            Replacement::Nothing => Vec::new(),
+            Replacement::Nothing => plan.snapshots.steps(old, done),
             Replacement::Renew { node, disks, failed, mark } => {
                 let change =
                     ReplicaChange::Renew { mark: *mark, owner: old.name.clone(), keeps_old };
-                renewal_steps(old, *node, disks, failed, &change, done)
+                let mut steps = renewal_steps(old, *node, disks, failed, &change, done);
+                if !has_copy_failed(done) {
+                    steps.extend(plan.snapshots.steps(old, done));
+                }
+                steps
             }
             Replacement::Move { new, record, removes_old } => {
-                move_steps(old, new, record, *removes_old, keeps_old, done)
+                let snapshots = plan.snapshots.steps(new, done);
+                move_steps(old, new, record, snapshots, *removes_old, keeps_old, done)
             }
         });
         if !matches!(plan.replacement, Replacement::Nothing) && !has_copy_failed(done) {
@@ -338,6 +351,9 @@ fn plan_renewal(
     let (node, disks, failed, other_failed) =
         match (op.mode, primary_failed.is_empty(), secondary_failed.is_empty()) {
             (ReplaceMode::Auto, true, true) => {
+                if SnapshotSync::plan(state, instance).has_work(instance) {
+                    return Ok(Replacement::Nothing);
+                }
                 check_active(instance, facts)?;
                 lines.push(format!("No disks need replacement for instance '{}'", instance.name));
                 return Ok(Replacement::Nothing);
@@ -455,7 +471,7 @@ fn plan_new_secondary(
     }
     check_usable(target)?;
     check_no_old_copy(state, facts, instance, target)?;
-    RequiredSpace::for_disks(&instance.disks).check(facts, target)?;
+    RequiredSpace::for_instance(instance).check(facts, target)?;
     crate::steps::exclusive::check(state, [target.uuid], &instance.disks)?;
     lines.extend(check_new_group(state, primary, target, instance, op.ignore_ipolicy)?);
     lines.push(format!("Moving the secondary replicas from node {} to node {name}", old.name));
@@ -465,6 +481,16 @@ fn plan_new_secondary(
     }
     links::assign_links(state, facts, &mut new)?;
     let removes_old = may_remove_old(state, facts, instance, old, lines)?;
+    let only_on_old =
+        |snapshot: &&Snapshot| snapshot.is_on(old.uuid) && !snapshot.is_on(primary.uuid);
+    if let Some(snapshot) = instance.snapshots.iter().find(only_on_old).filter(|_| !old.offline) {
+        return Err(wrong_state(format!(
+            "snapshot {} is only on node {}; `gnt-instance replace-disks --auto {}` copies it to \
+             the primary node",
+            snapshot.name, old.name, instance.name
+        )));
+    }
+    new.snapshots = with_new_secondary(&instance.snapshots, [primary.uuid, target.uuid]);
     let record = Box::new(Hardware::from_instance(&new));
     let sizes = with_real_sizes(instance, facts).disks.into_iter().map(|disk| disk.size);
     for (disk, size) in new.disks.iter_mut().zip(sizes) {
@@ -512,10 +538,22 @@ fn has_copy_failed(done: &[StepRecord]) -> bool {
     done.iter().any(|record| record.call::<DiskAwaitSync>().is_some() && record.has_failed())
 }
 
+fn record_secondary_step(old: &Instance, new: &Instance, hardware: &Hardware) -> Step {
+    let delta =
+        |expected, change| ConfigDelta::InstanceChange { instance: old.uuid, expected, change };
+    let mut deltas =
+        vec![delta(Some(old.serial), InstanceChange::Hardware(Box::new(hardware.clone())))];
+    if !new.snapshots.is_empty() {
+        deltas.push(delta(None, InstanceChange::Snapshots(new.snapshots.clone())));
+    }
+    Step::new("record the new secondary node", StepAction::Config(deltas)).settles()
+}
+
 fn move_steps(
     old: &Instance,
     new: &Instance,
     record: &Hardware,
+    mut snapshot_steps: Vec<Step>,
     removes_old: bool,
     keeps_old: bool,
     done: &[StepRecord],
@@ -527,20 +565,22 @@ fn move_steps(
     steps.extend(leaving.change_steps(&ReplicaChange::Connect).into_iter().map(Step::may_fail));
     steps.extend(Replicas::for_node(old, old.primary).change_steps(&ReplicaChange::Verify));
     steps.extend(new.disks.iter().map(|disk| create_replica_step(new, to, disk)));
-    let change = InstanceChange::Hardware(Box::new(record.clone()));
-    let record = guest::change_action(old.uuid, old.serial, change);
-    steps.push(Step::new("record the new secondary node", record).settles());
+    steps.push(record_secondary_step(old, new, record));
     let connects = Replicas::for_node(new, new.primary).change_steps(&ReplicaChange::Connect);
     steps.extend(connects.into_iter().map(Step::may_fail));
     let removals =
         leaving.iter().map(|disk| discard_step("the old replica of disk", from, disk.clone()));
     let copy = Replicas::for_node(new, to).await_full_sync_steps(new, done);
+    if has_copy_failed(done) {
+        snapshot_steps.clear();
+    }
     if keeps_old {
         // If the copy fails, `result` mentions the old replicas, which are no longer configured.
         steps.extend(copy.into_iter().map(Step::may_fail));
+        steps.extend(snapshot_steps);
         steps.extend(removals.filter(|_| !has_copy_failed(done)));
     } else {
-        steps.extend(removals.chain(copy));
+        steps.extend(removals.chain(copy).chain(snapshot_steps));
     }
     steps.extend(Replicas::for_node(new, new.primary).report_step());
     steps

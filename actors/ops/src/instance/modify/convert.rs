@@ -20,6 +20,7 @@ use super::Plan;
 use crate::instance::create::{check_directory, check_disk, check_enabled, create_replica_step};
 use crate::instance::disks::replace::KEEPS_REPLICAS;
 use crate::instance::snapshots::copy::{self, SnapshotCopy};
+use crate::instance::snapshots::volumes::SnapshotSync;
 use crate::steps::activation::activation_steps;
 use crate::steps::allocator::check_iallocator;
 use crate::steps::disk_sizes::size_of_copy;
@@ -193,7 +194,7 @@ pub(super) fn plan_change(
     for (disk, volume) in new.disks.iter_mut().zip(source_volumes(&plan.old, new.disk_template)) {
         disk.size = size_of_copy(facts, &plan.node, volume)?;
     }
-    let space = RequiredSpace::for_disks(&new.disks);
+    let space = RequiredSpace::for_instance(&new);
     for node in allocation_nodes(&plan.old, &new).filter_map(|node| state.nodes.get(&node)) {
         space.check(facts, node)?;
     }
@@ -213,10 +214,11 @@ pub(super) fn plan_change(
             disk.location = choose_location(op, state, &plan.old, disk, new.disk_template)?;
         }
         links::assign_links(state, facts, &mut new)?;
-        if new.disk_template.has_snapshots() {
-            plan.new.snapshots = copy::plan(&plan.old, &new.disks)?;
-        }
         plan_copy(&new, plan);
+    }
+    if new.disk_template.has_snapshots() {
+        plan.new.snapshots = copy::plan(&plan.old, &new)?;
+        plan.snapshot_sync = SnapshotSync::plan(state, &new);
     }
     plan.report_change("disk_template", new.disk_template);
     plan.new = Instance { disks: new.disks, ..plan.new.clone() };
@@ -300,9 +302,13 @@ pub(super) fn copy_steps(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
     let Plan { old, new, node, .. } = plan;
     let snapshots = SnapshotCopy { old, new, route: &CopyRoute::within(node) };
     let mut steps = snapshots.steps(done);
-    if !plan.switches_disks {
+    if new.disk_template.features().snapshots_are_volumes {
+        // The snapshots have not passed through the new disks.
+        steps.extend(plan.copies.iter().cloned());
+    } else if !plan.switches_disks {
         let pairs = old.disks.iter().zip(&new.disks);
-        steps.extend(pairs.flat_map(|(from, to)| snapshots.present_steps(from, to, done)));
+        let copies = pairs.flat_map(|(from, to)| snapshots.present_steps(from, to, done));
+        steps.extend(Replicas::for_node(old, old.primary).wrap_in_promotion(copies.collect()));
     }
     steps
 }

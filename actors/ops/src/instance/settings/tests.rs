@@ -55,12 +55,16 @@ fn a_protected_instance_can_be_converted() {
 #[test]
 fn a_setting_that_would_be_ignored_is_refused() {
     let schedule = || set(json!({ "snapshot_schedule": "@daily" }));
-    let plain = with_stopped(DiskTemplate::Plain);
-    assert!(plain.check_error(schedule()).1.contains("snapshot_schedule must be none"));
-    assert!(plain.check_error(set(json!({ "start_delay": 5 }))).1.contains("start_order"));
+    let fake = with_stopped(DiskTemplate::FakeMirrored);
+    assert!(fake.check_error(schedule()).1.contains("snapshot_schedule must be none"));
+    assert!(fake.check_error(set(json!({ "start_delay": 5 }))).1.contains("start_order"));
     let mut file = with_stopped(DiskTemplate::File);
     file.run(schedule());
-    let (_, message) = file.check_error(convert(DiskTemplate::Plain));
+    file.change_cluster(|cluster| {
+        cluster.enabled_disk_templates.push(DiskTemplate::Gluster);
+        cluster.policy.disk_templates.push(DiskTemplate::Gluster);
+    });
+    let (_, message) = file.check_error(convert(DiskTemplate::Gluster));
     assert!(message.contains("snapshot_schedule must be none"), "{message}");
 }
 

@@ -2,15 +2,17 @@
 //!
 //! Each snapshot is written to the new disks, oldest first, and is then taken again there under its
 //! old UUID. This needs nothing from a storage but its snapshots, so it also works between two
-//! templates. Removing a new disk removes its snapshots, so these steps need no undo of their own.
+//! templates. A snapshot that is a volume of its own is written directly into that volume. Removing
+//! a new disk removes its snapshots, so these steps need no undo of their own.
 
-use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
+use gantry_model::config::{Disk, DiskTemplate, Instance, Snapshot, SnapshotState, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::rpc::calls::{DiskVersion, InstanceSnapshot, SnapshotAction, TargetContent};
 use gantry_model::units::MiB;
 
+use super::volumes::{VOLUMES_MAX, fill_steps};
 use crate::steps::disk_sizes::initial_content;
 use crate::steps::transfer::{CopyRoute, LocalCopy, Transfer, split_into_transfers};
 use crate::steps::wipe::split_into_chunks;
@@ -28,36 +30,48 @@ const CHUNKED_COPIES_MAX: usize = 4;
 pub(crate) enum SnapshotObstacle {
     #[error("its snapshot {0} is incomplete; `remove-snapshot` removes it")]
     Incomplete(String),
+    #[error("its snapshot {0} is not on its primary node; `replace-disks --auto` copies it there")]
+    NotOnPrimary(String),
     #[error(
-        "its disks have {0} snapshots in all, and at most {COPIES_MAX} can be copied; \
+        "its disks have {count} snapshots in all, and at most {max} can be copied; \
          `remove-snapshot` removes some"
     )]
-    TooMany(usize),
+    TooMany { count: usize, max: usize },
 }
 
-fn count_copies(instance: &Instance) -> usize {
+pub(super) fn count_copies(instance: &Instance) -> usize {
     instance.snapshots.iter().map(|snapshot| snapshot.disks.len()).sum()
 }
 
-pub(crate) fn find_obstacle(instance: &Instance) -> Option<SnapshotObstacle> {
-    let is_incomplete = |snapshot: &&Snapshot| snapshot.state == SnapshotState::Incomplete;
-    if let Some(snapshot) = instance.snapshots.iter().find(is_incomplete) {
+/// Why a snapshot cannot be read.
+pub(super) fn find_defect(instance: &Instance, snapshot: &Snapshot) -> Option<SnapshotObstacle> {
+    if snapshot.state == SnapshotState::Incomplete {
         return Some(SnapshotObstacle::Incomplete(snapshot.name.clone()));
     }
-    let n_copies = count_copies(instance);
-    (n_copies > COPIES_MAX).then_some(SnapshotObstacle::TooMany(n_copies))
+    let is_missing = !snapshot.is_on(instance.primary);
+    is_missing.then(|| SnapshotObstacle::NotOnPrimary(snapshot.name.clone()))
 }
 
-/// Returns the snapshots of `old` as they are on `copies`, which are in the order of its disks.
-pub(crate) fn plan(old: &Instance, copies: &[Disk]) -> Result<Vec<Snapshot>, Fault> {
-    if let Some(obstacle) = find_obstacle(old) {
+/// Why the snapshots of an instance cannot be copied to disks of template `to`.
+pub(crate) fn find_obstacle(instance: &Instance, to: DiskTemplate) -> Option<SnapshotObstacle> {
+    let defect = instance.snapshots.iter().find_map(|snapshot| find_defect(instance, snapshot));
+    let max = if to.features().snapshots_are_volumes { VOLUMES_MAX } else { COPIES_MAX };
+    let count = count_copies(instance);
+    defect.or((count > max).then_some(SnapshotObstacle::TooMany { count, max }))
+}
+
+/// Returns the snapshots of `old` as they are on the disks of `new`, which are in the same order.
+/// A secondary node has no copy of them yet.
+pub(crate) fn plan(old: &Instance, new: &Instance) -> Result<Vec<Snapshot>, Fault> {
+    if let Some(obstacle) = find_obstacle(old, new.disk_template) {
         let name = &old.name;
         return Err(wrong_state(format!("the disks of {name} cannot be copied: {obstacle}")));
     }
     let on_copies = |snapshot: &Snapshot| {
-        let pairs = old.disks.iter().zip(copies);
+        let pairs = old.disks.iter().zip(&new.disks);
         let pairs = pairs.filter(|(original, _)| snapshot.disks.contains(&original.uuid));
-        Snapshot { disks: pairs.map(|(_, copy)| copy.uuid).collect(), ..snapshot.clone() }
+        let disks = pairs.map(|(_, copy)| copy.uuid).collect();
+        Snapshot { disks, missing_on: new.secondary.into_iter().collect(), ..snapshot.clone() }
     };
     Ok(old.snapshots.iter().map(on_copies).collect())
 }
@@ -78,17 +92,23 @@ impl SnapshotCopy<'_> {
     /// Returns the steps between the creation of the new disks and the copy of their present
     /// content. The guest can run meanwhile.
     pub(crate) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
-        let Self { old, new, .. } = self;
+        let Self { old, new, route } = self;
+        let has_volumes = new.disk_template.features().snapshots_are_volumes;
         let mut steps = Vec::new();
         for (position, snapshot) in new.snapshots.iter().enumerate() {
             let mut own_steps = Vec::new();
             let pairs = old.disks.iter().zip(&new.disks);
             for (from, to) in pairs.filter(|(_, to)| snapshot.disks.contains(&to.uuid)) {
+                if has_volumes {
+                    let disks = [old.volume(from, route.source), new.volume(to, route.target)];
+                    own_steps.extend(fill_steps(new, route, snapshot, disks, done));
+                    continue;
+                }
                 let content = content_after(&new.snapshots[..position], to, done);
                 let version = DiskVersion::Snapshot(snapshot.uuid);
                 own_steps.extend(self.copy_steps(from, to, version, content, done));
             }
-            own_steps.push(self.take_step(snapshot));
+            own_steps.extend((!has_volumes).then(|| self.take_step(snapshot)));
             let mut message = Some(format!("* copying snapshot {}", snapshot.name));
             steps.extend(
                 own_steps.into_iter().map(|step| Step { log_message: message.take(), ..step }),
@@ -115,7 +135,40 @@ impl SnapshotCopy<'_> {
         let Self { old, new, route } = *self;
         let from = old.volume(from, route.source);
         let to = new.volume(to, new.primary);
-        let is_chunked = version == DiskVersion::Current || count_copies(old) <= CHUNKED_COPIES_MAX;
+        VolumeCopy { route, from, version, to, content }.steps(old, done)
+    }
+
+    fn take_step(&self, snapshot: &Snapshot) -> Step {
+        let new = self.new;
+        let disks = new.volumes_in(snapshot, new.primary);
+        let take = InstanceSnapshot {
+            instance: new.uuid,
+            hypervisor: new.hypervisor(),
+            snapshot: snapshot.uuid,
+            disks,
+            action: SnapshotAction::TakeOfCopies,
+        };
+        let name = format!("take snapshot {} of the copies", snapshot.name);
+        Step::new(name, StepAction::call(new.primary, take))
+    }
+}
+
+/// A copy of one version of a disk, within a node or to another one.
+pub(super) struct VolumeCopy<'a> {
+    pub(super) route: &'a CopyRoute,
+    pub(super) from: Volume,
+    pub(super) version: DiskVersion,
+    pub(super) to: Volume,
+    /// What `to` holds.
+    pub(super) content: TargetContent,
+}
+
+impl VolumeCopy<'_> {
+    /// Returns the steps. The number of snapshots of `owner` decides how many chunks they have.
+    pub(super) fn steps(self, owner: &Instance, done: &[StepRecord]) -> Vec<Step> {
+        let Self { route, from, version, to, content } = self;
+        let is_chunked =
+            version == DiskVersion::Current || count_copies(owner) <= CHUNKED_COPIES_MAX;
         let chunks = if !is_chunked {
             vec![(MiB(0), to.size)]
         } else if route.source == route.target {
@@ -136,26 +189,11 @@ impl SnapshotCopy<'_> {
         steps.push(Step::new(format!("release disk {index}"), copy.close_action()));
         steps
     }
-
-    fn take_step(&self, snapshot: &Snapshot) -> Step {
-        let new = self.new;
-        let mut disks = new.volumes(new.primary);
-        disks.retain(|disk| snapshot.disks.contains(&disk.uuid));
-        let take = InstanceSnapshot {
-            instance: new.uuid,
-            hypervisor: new.hypervisor(),
-            snapshot: snapshot.uuid,
-            disks,
-            action: SnapshotAction::TakeOfCopies,
-        };
-        let name = format!("take snapshot {} of the copies", snapshot.name);
-        Step::new(name, StepAction::call(new.primary, take))
-    }
 }
 
 /// What a new disk holds once these snapshots have been copied.
 fn content_after(copied: &[Snapshot], disk: &Disk, done: &[StepRecord]) -> TargetContent {
-    if has_disk(copied, disk.uuid) {
+    if has_disk(copied, disk.uuid) && !disk.template().features().snapshots_are_volumes {
         TargetContent::EarlierVersion
     } else {
         initial_content(disk, done)

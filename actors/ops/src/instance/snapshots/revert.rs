@@ -2,7 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::SnapshotState::{Incomplete, Ready, Reverting};
+use gantry_model::config::SnapshotState::{Ready, Reverting};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
@@ -15,7 +15,7 @@ use crate::steps::disk_damage::check_not_reverting;
 use crate::steps::growth::check_finished;
 use crate::steps::guest;
 use crate::steps::machine::{next_generation, with_identity};
-use crate::{Hook, HookEnv, HookStates, LogicalUnit, log_entry, wrong_state};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, log_entry};
 
 impl LogicalUnit for InstanceRevertSnapshot {
     type Plan = SnapshotPlan;
@@ -32,10 +32,7 @@ impl LogicalUnit for InstanceRevertSnapshot {
         let instance = guest::find(state, &self.instance_name)?;
         crate::instance::settings::check_unprotected(instance, "revert it")?;
         let mut plan = SnapshotPlan::find(instance, &self.snapshot_name)?;
-        if plan.snapshot.state == Incomplete {
-            let text = format!("snapshot {} is incomplete; remove it", plan.snapshot.name);
-            return Err(wrong_state(text));
-        }
+        plan.check_readable()?;
         // This revert supersedes an interrupted one if it covers all of that one's disks.
         let reverted_disks = &plan.snapshot.disks;
         for snapshot in &mut plan.instance.snapshots {

@@ -3,7 +3,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, has_active_snapshot_schedule};
 use gantry_model::config::{
-    DiskTemplate, Instance, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
+    DiskTemplate, Instance, Node, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, SnapshotUuid};
@@ -11,12 +11,23 @@ use gantry_model::jobs::steps::{Step, StepRecord, StepResult};
 use gantry_model::opcodes::InstanceTakeSnapshot;
 use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use gantry_model::rpc::facts::{FactQuery, Facts};
+use serde::{Deserialize, Serialize};
 
 use super::SnapshotPlan;
+use super::copy::count_copies;
+use super::volumes::{SnapshotSync, VOLUMES_MAX};
 use crate::steps::disk_damage::check_intact;
 use crate::steps::growth::check_finished;
+use crate::steps::links::RequiredSpace;
 use crate::steps::{guest, live_copy};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, wrong_input, wrong_state};
+
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Plan {
+    target: SnapshotPlan,
+    sync: SnapshotSync,
+}
 
 /// Returns the default name `snapN`, where N is one more than the highest number in use. A name is
 /// therefore not reused while newer snapshots exist.
@@ -32,9 +43,43 @@ fn find_snapshot_record(done: &[StepRecord]) -> Option<&StepRecord> {
     done.iter().find(|record| record.call::<InstanceSnapshot>().is_some())
 }
 
+fn online_nodes<'a>(state: &'a ClusterState, instance: &Instance) -> Vec<&'a Node> {
+    let nodes = instance.nodes().filter_map(|node| state.nodes.get(&node));
+    nodes.filter(|node| !node.offline).map(AsRef::as_ref).collect()
+}
+
+/// Checks that each node can hold one more copy of the disks, if a snapshot is such a copy.
+fn check_room(state: &ClusterState, facts: &Facts, instance: &Instance) -> Result<(), Fault> {
+    let has_volumes = instance.disk_template.features().snapshots_are_volumes;
+    if has_volumes && count_copies(instance) + instance.disks.len() > VOLUMES_MAX {
+        return Err(wrong_state(format!(
+            "the snapshots of instance {} can have {VOLUMES_MAX} volumes in all; remove one first",
+            instance.name
+        )));
+    }
+    let space = RequiredSpace::for_snapshot(instance);
+    online_nodes(state, instance).into_iter().try_for_each(|node| space.check(facts, node))
+}
+
+/// Returns the steps that record the snapshot as ready, and copy it to the secondary node.
+fn completion_steps(plan: &Plan, ready: Snapshot, done: &[StepRecord]) -> Vec<Step> {
+    let record = plan.target.record_step(ready.clone());
+    let mut instance = plan.target.instance.clone();
+    if instance.secondary.is_none() {
+        return vec![record];
+    }
+    let position = instance.snapshots.len();
+    instance.snapshots.push(ready);
+    let copies = plan.sync.steps_from(&instance, position, done);
+    let warning = copies.is_empty().then(|| {
+        " - WARNING: The secondary node is offline, and gets no copy of the snapshot".to_owned()
+    });
+    [vec![record.with_optional_message(warning).settles()], copies].concat()
+}
+
 impl LogicalUnit for InstanceTakeSnapshot {
     /// `None` if a scheduled snapshot is no longer wanted.
-    type Plan = Option<SnapshotPlan>;
+    type Plan = Option<Plan>;
 
     fn check_arguments(&self) -> Result<(), Fault> {
         let Some(name) = self.snapshot_name.as_deref() else { return Ok(()) };
@@ -47,7 +92,13 @@ impl LogicalUnit for InstanceTakeSnapshot {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        guest::all_guest_queries(state, guest::find(state, &self.instance_name)?)
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = guest::all_guest_queries(state, instance)?;
+        let space = RequiredSpace::for_snapshot(instance);
+        for node in online_nodes(state, instance) {
+            queries.extend(space.queries(node.uuid));
+        }
+        Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
@@ -85,6 +136,7 @@ impl LogicalUnit for InstanceTakeSnapshot {
             )));
         }
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
+        check_room(state, facts, instance)?;
         let snapshot = Snapshot {
             uuid: SnapshotUuid(guest::derive_uuid(facts, "snapshot", 0)),
             name,
@@ -94,8 +146,10 @@ impl LogicalUnit for InstanceTakeSnapshot {
             capture: None,
             cloud_init_id: instance.machine.identity.cloud_init_id,
             is_scheduled: self.scheduled,
+            missing_on: instance.secondary.into_iter().collect(),
         };
-        Ok(Some(SnapshotPlan { instance: instance.clone(), snapshot }))
+        let target = SnapshotPlan { instance: instance.clone(), snapshot };
+        Ok(Some(Plan { target, sync: SnapshotSync::plan(state, instance) }))
     }
 
     fn hook(&self, state: &ClusterState, plan: Option<&Self::Plan>) -> Option<Hook> {
@@ -107,31 +161,35 @@ impl LogicalUnit for InstanceTakeSnapshot {
 
     fn hook_env(&self, states: &HookStates<'_>, plan: &Self::Plan) -> HookEnv {
         let Some(plan) = plan else { return HookEnv::default() };
-        states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.snapshot.name)
+        states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.target.snapshot.name)
     }
 
     /// A failure is cleaned up by forward steps instead of undos, because the snapshot must stay
     /// listed if the cleanup fails too. A canceled job runs no more steps, so it does use undos.
     fn steps(&self, plan: &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
         let Some(plan) = plan else { return Vec::new() };
-        let name = &plan.snapshot.name;
-        let take = Step::new(format!("take snapshot {name}"), plan.call(SnapshotAction::Take));
-        let remove = plan.call(SnapshotAction::Remove);
+        let target = &plan.target;
+        let name = &target.snapshot.name;
+        let take = Step::new(format!("take snapshot {name}"), target.call(SnapshotAction::Take));
+        let remove = target.call(SnapshotAction::Remove);
         let mut steps = vec![
-            plan.mark_step(SnapshotState::Incomplete).undone_if_canceled(plan.forget_step().action),
+            target
+                .mark_step(SnapshotState::Incomplete)
+                .undone_if_canceled(target.forget_step().action),
             take.may_fail().undone_if_canceled(remove.clone()),
         ];
         if find_snapshot_record(done).is_some_and(StepRecord::has_failed) {
             steps.extend([
                 Step::new(format!("clean up snapshot {name}"), remove),
-                plan.forget_step(),
+                target.forget_step(),
             ]);
         } else {
             let capture = find_snapshot_record(done)
                 .and_then(StepRecord::answer::<InstanceSnapshot>)
                 .copied();
-            let ready = Snapshot { state: SnapshotState::Ready, capture, ..plan.snapshot.clone() };
-            steps.push(plan.record_step(ready));
+            let ready =
+                Snapshot { state: SnapshotState::Ready, capture, ..target.snapshot.clone() };
+            steps.extend(completion_steps(plan, ready, done));
         }
         steps
     }
@@ -140,7 +198,7 @@ impl LogicalUnit for InstanceTakeSnapshot {
         let Some(plan) = plan else { return Ok(String::new()) };
         match find_snapshot_record(done).and_then(|record| record.result.as_ref()) {
             Some(StepResult::Failed(fault)) => Err(fault.clone()),
-            _ => Ok(plan.snapshot.name.clone()),
+            _ => Ok(plan.target.snapshot.name.clone()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the snapshot opcodes, including interrupted and failed jobs.
 
 use gantry_model::config::DiskTemplate;
-use gantry_model::config::DiskTemplate::{File, Plain};
+use gantry_model::config::DiskTemplate::File;
 use gantry_model::config::SNAPSHOTS_MAX;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -48,16 +48,22 @@ fn names_are_unique_and_the_default_counts_up() {
 
 #[test]
 fn error_for_an_unsupported_template_lists_the_supported_ones() {
-    let message = error_message(&with_stopped(Plain), snapshot_op("TAKE", "a"));
-    assert!(message.ends_with("file, sharedfile, thin, rbd"), "{message}");
+    let message =
+        error_message(&with_stopped(DiskTemplate::FakeMirrored), snapshot_op("TAKE", "a"));
+    assert!(message.ends_with("file, sharedfile, plain, thin, drbd, rbd"), "{message}");
 }
 
 #[test]
 fn nothing_replaces_a_disk_that_has_snapshots() {
     let disk_op = |verb: &str| modify(json!({ "disks": [[verb, 0, {}]] }));
     let recreate_op = op("INSTANCE_RECREATE_DISKS", json!({ "instance_name": "web1" }));
-    for op in [convert(Plain), disk_op("remove"), disk_op("detach"), recreate_op] {
-        assert!(error_message(&with_snapshot(), op).contains("would lose snapshots"));
+    let mut fixture = with_snapshot();
+    fixture.change_cluster(|cluster| {
+        cluster.enabled_disk_templates.push(DiskTemplate::Gluster);
+        cluster.policy.disk_templates.push(DiskTemplate::Gluster);
+    });
+    for op in [convert(DiskTemplate::Gluster), disk_op("remove"), disk_op("detach"), recreate_op] {
+        assert!(error_message(&fixture, op).contains("would lose snapshots"));
     }
 }
 

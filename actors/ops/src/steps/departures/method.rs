@@ -141,7 +141,7 @@ fn check_can_copy(
         Err(Obstacle::LostDisks)
     } else if stops == StopPolicy::AvoidCopies {
         Err(Obstacle::CopyAvoided)
-    } else if let Some(obstacle) = copy::find_obstacle(instance) {
+    } else if let Some(obstacle) = copy::find_obstacle(instance, instance.disk_template) {
         Err(obstacle.into())
     } else {
         Ok(())

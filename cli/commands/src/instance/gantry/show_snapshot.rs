@@ -37,6 +37,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         SnapshotState::Ready => "ready",
         SnapshotState::Incomplete => "incomplete, so it can only be deleted",
         SnapshotState::Reverting => "partly restored, so the instance cannot start",
+        SnapshotState::Unavailable => "unavailable, because the primary node has no copy of it",
     };
     let guest = snapshot.capture.map_or("", |capture| match capture {
         CaptureMode::Stopped => "was stopped",

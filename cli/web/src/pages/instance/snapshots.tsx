@@ -36,7 +36,7 @@ export function Snapshots({ instance }: { instance: Instance }) {
   const controls = (snapshot: Snapshot) =>
     mayManage && (
       <>
-        {snapshot.state !== "incomplete" && (
+        {(snapshot.state === "ready" || snapshot.state === "reverting") && (
           <ActionButton action={isRunning(instance) ? stopToRevert : revert(name, snapshot.name)} />
         )}
         <ActionButton action={remove(name, snapshot.name)} />

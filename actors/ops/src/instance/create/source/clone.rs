@@ -2,7 +2,8 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{
-    Disk, FirmwareDisk, Instance, Node, SNAPSHOTS_MAX, Snapshot, SnapshotState, Volume,
+    Disk, DiskTemplate, FirmwareDisk, Instance, Node, SNAPSHOTS_MAX, Snapshot, SnapshotState,
+    Volume,
 };
 use gantry_model::errors::Fault;
 use gantry_model::ids::{NodeUuid, SnapshotUuid};
@@ -90,8 +91,14 @@ fn plan_own_snapshot(
         capture: None,
         cloud_init_id: original.machine.identity.cloud_init_id,
         is_scheduled: false,
+        missing_on: Default::default(),
     };
     Ok(Origin::OwnSnapshot(Box::new(SnapshotPlan { instance: original.clone(), snapshot })))
+}
+
+/// Whether a snapshot can be cheaper than a copy of the disk.
+fn may_share_blocks(template: DiskTemplate) -> bool {
+    template.has_snapshots() && !template.features().snapshots_are_volumes
 }
 
 fn choose_origin(
@@ -116,7 +123,7 @@ fn choose_origin(
     }
     let kind = source.hypervisor();
     let can_pause = live_copy::is_supported(source);
-    if can_pause && template.has_snapshots() {
+    if can_pause && may_share_blocks(template) {
         return plan_own_snapshot(facts, original, source);
     }
     let obstacle = if !can_pause && source.disks.len() > 1 {
@@ -153,11 +160,9 @@ impl CloneSource {
         let mut source = Instance::clone(guest::find(state, &op.instance_name)?);
         check_finished(&source)?;
         if let Some(name) = &op.snapshot_name {
-            let snapshot = SnapshotPlan::find(&source, name)?.snapshot;
-            if snapshot.state == SnapshotState::Incomplete {
-                return Err(wrong_state(format!("snapshot {name} is incomplete; remove it")));
-            }
-            source.disks.retain(|disk| snapshot.disks.contains(&disk.uuid));
+            let found = SnapshotPlan::find(&source, name)?;
+            found.check_readable()?;
+            source.disks.retain(|disk| found.snapshot.disks.contains(&disk.uuid));
         } else {
             check_intact(&source)?;
         }
@@ -341,7 +346,7 @@ impl Filling {
         let template = disk.template();
         let mut steps = Vec::new();
         if template == from.template()
-            && template.has_snapshots()
+            && may_share_blocks(template)
             && version != DiskVersion::Captured
         {
             let action = CloneAction::Share { owner: clone.name.clone() };
