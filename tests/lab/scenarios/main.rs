@@ -38,6 +38,7 @@ mod shared;
 mod site_storage;
 mod slow_network;
 mod smoke;
+mod snapshots;
 mod thin;
 mod unattended;
 mod upgrade;

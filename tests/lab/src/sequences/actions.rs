@@ -260,7 +260,7 @@ fn toggle_power(chooser: &mut Chooser<'_>) -> Option<Command> {
 }
 
 fn take_snapshot(chooser: &mut Chooser<'_>) -> Option<Command> {
-    let (name, instance) = chooser.instance(|instance| instance.template != "drbd")?;
+    let (name, instance) = chooser.any_instance()?;
     let snapshot = format!("s{}", chooser.rng.u32(..));
     let line = format!("instance snapshot {name} {snapshot}");
     let disks = instance.disks.clone();
@@ -414,7 +414,6 @@ fn convert(chooser: &mut Chooser<'_>) -> Option<Command> {
     let line = format!("instance modify -f -t {template} {secondary} {name}");
     let involves_drbd = [template, instance.template].contains(&"drbd");
     let command = Command::new(line, move |model| model.instance(&name).template = template)
-        .unless(involves_drbd && !instance.snapshots.is_empty(), "would lose snapshots")
         .unless(involves_drbd && instance.is_running, "change its disk template")
         .unless(chooser.cannot_copy(instance), "change its disk template");
     Some(Command { commutes: !involves_drbd, is_live: instance.is_running, ..command })
