@@ -92,7 +92,9 @@ fn drbd_snapshots_survive_migration_new_disks_and_the_loss_of_a_node() {
     lab1.run("gantry instance replace-disks --auto web1");
     assert_reverts(&lab1, "alone", 2);
 
-    lab1.run("gantry instance remove-snapshot -f web1 first; gantry instance remove-snapshot -f web1 alone");
+    for snapshot in ["first", "alone"] {
+        lab1.run(&format!("gantry instance remove-snapshot -f web1 {snapshot}"));
+    }
     for lab in [&lab1, &lab2] {
         lab.run("lvs").assert_lacks("snap");
     }

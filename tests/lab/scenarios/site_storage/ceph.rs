@@ -19,7 +19,8 @@ osd pool default pg autoscale mode = off
 mon data avail crit = 1";
 
 /// The manager's Python modules are removed, because nothing here needs them and they load slowly.
-const START_CEPH: &str = r#"mkdir -p /run/ceph /var/lib/ceph/{mon/ceph-a,mgr/ceph-a,osd/ceph-{0,1,2}}
+const START_CEPH: &str = r#"mkdir -p /run/ceph
+mkdir -p /var/lib/ceph/{mon/ceph-a,mgr/ceph-a,osd/ceph-{0,1,2}}
 rm -r /usr/share/ceph/mgr/*/
 new_key() {
   ceph-authtool -C $1 -g -n $2 --cap mon 'allow *' --cap osd 'allow *' --cap mgr 'allow *'
