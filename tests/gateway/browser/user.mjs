@@ -30,6 +30,14 @@ export async function enter(t, path, { user = "admin", ...options } = {}) {
   return page;
 }
 
+/** Opens the menu and returns its items. Its code is loaded only by the first click. */
+export async function openMenu(page) {
+  await click(page, "More");
+  const items = page.getByRole("menuitem");
+  await items.first().waitFor();
+  return items.allInnerTexts();
+}
+
 /** Fills fields by their labels. */
 export async function fill(scope, values) {
   for (const [label, value] of Object.entries(values)) {

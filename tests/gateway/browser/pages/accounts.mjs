@@ -11,6 +11,7 @@ import {
   enter,
   fill,
   routine,
+  openMenu,
   openSection,
   row,
   runJob,
@@ -147,12 +148,7 @@ test("a project member gets from the login to the console of a new guest", async
   const { usage } = await get("projects/shop");
   assert.deepEqual([usage.vcpus, usage.snapshots], [2, 1]);
 
-  await click(page, "More");
-  assert.deepEqual(await page.getByRole("menuitem").allInnerTexts(), [
-    "Force off",
-    "Reinstall",
-    "Delete",
-  ]);
+  assert.deepEqual(await openMenu(page), ["Force off", "Reinstall", "Delete"]);
   await page.keyboard.press("Escape");
   await change(page, "Delete", { inMenu: true, confirm: "shop1" });
   assert.equal((await get("projects/shop")).usage.instances, 0);

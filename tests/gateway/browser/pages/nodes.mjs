@@ -23,7 +23,9 @@ test("a node's page says what its failure would do", async (t) => {
   await examine(page, "nodes");
   await click(page, "Reboot nodes");
   await click(page, "Select all");
-  assert.equal(await page.getByRole("checkbox", { checked: true }).count(), 3);
+  const selected = page.getByRole("checkbox", { checked: true });
+  await selected.nth(2).waitFor();
+  assert.equal(await selected.count(), 3);
   await examine(page, "form-reboot-nodes");
   await click(page, "Cancel");
 

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { open } from "../browser.mjs";
 import { instance } from "../cluster.mjs";
 import { examine } from "../examine.mjs";
-import { change, click, dialog, enter, fill, see, visit } from "../user.mjs";
+import { change, click, dialog, enter, fill, openMenu, see, visit } from "../user.mjs";
 
 test("a wrong password is explained", async (t) => {
   const page = await open(t);
@@ -69,8 +69,7 @@ test("a tenant sees its own instance, and only what it may do", async (t) => {
   const page = await enter(t, "", { user: "tenant" });
   await see(page, /^1 instance$/);
   await click(page, "web7", "link");
-  await click(page, "More");
-  assert.deepEqual(await page.getByRole("menuitem").allInnerTexts(), ["Force off"]);
+  assert.deepEqual(await openMenu(page), ["Force off"]);
   await page.keyboard.press("Escape");
   await change(page, "Stop");
   assert.equal((await instance("web7")).status, "stopped");
