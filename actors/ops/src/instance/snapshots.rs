@@ -3,7 +3,8 @@
 //! A snapshot is added to the configuration before its storage is created, and removed after its
 //! storage is deleted. An interrupted job therefore never leaves unlisted storage behind.
 
-use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Disk, Instance, Node, Snapshot, SnapshotState};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -88,6 +89,11 @@ impl SnapshotPlan {
     pub(crate) fn mark_step(&self, state: SnapshotState) -> Step {
         self.record_step(Snapshot { state, ..self.snapshot.clone() })
     }
+}
+
+fn online_nodes<'a>(state: &'a ClusterState, instance: &Instance) -> Vec<&'a Node> {
+    let nodes = instance.nodes().filter_map(|node| state.nodes.get(&node));
+    nodes.filter(|node| !node.offline).map(AsRef::as_ref).collect()
 }
 
 /// Fails with `WrongState` if any of `disks` has a snapshot, which removing or replacing the disk

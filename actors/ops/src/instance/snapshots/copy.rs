@@ -5,7 +5,7 @@
 //! templates. A snapshot that is a volume of its own is written directly into that volume. Removing
 //! a new disk removes its snapshots, so these steps need no undo of their own.
 
-use gantry_model::config::{Disk, DiskTemplate, Instance, Snapshot, SnapshotState, Volume};
+use gantry_model::config::{Disk, DiskTemplate, Instance, Snapshot, SnapshotState};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
@@ -135,7 +135,7 @@ impl SnapshotCopy<'_> {
         let Self { old, new, route } = *self;
         let from = old.volume(from, route.source);
         let to = new.volume(to, new.primary);
-        VolumeCopy { route, from, version, to, content }.steps(old, done)
+        chunked_steps(Transfer { route, from, version, to, content }, old, done)
     }
 
     fn take_step(&self, snapshot: &Snapshot) -> Step {
@@ -153,42 +153,36 @@ impl SnapshotCopy<'_> {
     }
 }
 
-/// A copy of one version of a disk, within a node or to another one.
-pub(super) struct VolumeCopy<'a> {
-    pub(super) route: &'a CopyRoute,
-    pub(super) from: Volume,
-    pub(super) version: DiskVersion,
-    pub(super) to: Volume,
-    /// What `to` holds.
-    pub(super) content: TargetContent,
-}
-
-impl VolumeCopy<'_> {
-    /// Returns the steps. The number of snapshots of `owner` decides how many chunks they have.
-    pub(super) fn steps(self, owner: &Instance, done: &[StepRecord]) -> Vec<Step> {
-        let Self { route, from, version, to, content } = self;
-        let is_chunked =
-            version == DiskVersion::Current || count_copies(owner) <= CHUNKED_COPIES_MAX;
-        let chunks = if !is_chunked {
-            vec![(MiB(0), to.size)]
-        } else if route.source == route.target {
-            split_into_chunks(MiB(0), to.size).collect()
-        } else {
-            split_into_transfers(to.size).collect()
-        };
-        if route.source != route.target {
-            let transfer = Transfer { route, from, version, to, content };
-            let mut steps = transfer.steps_in_chunks(chunks.into_iter(), done);
-            steps.push(transfer.withdraw_step());
-            return steps;
-        }
-
-        let index = to.index;
-        let copy = LocalCopy { node: route.source, from, version, to, content };
-        let mut steps = copy.steps(chunks.into_iter());
-        steps.push(Step::new(format!("release disk {index}"), copy.close_action()));
-        steps
+/// Returns the steps of a copy within a node or to another one. The number of snapshots of `owner`
+/// decides how many chunks it has.
+pub(super) fn chunked_steps(
+    transfer: Transfer<'_>,
+    owner: &Instance,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let is_local = transfer.route.source == transfer.route.target;
+    let size = transfer.to.size;
+    let is_chunked =
+        transfer.version == DiskVersion::Current || count_copies(owner) <= CHUNKED_COPIES_MAX;
+    let chunks = if !is_chunked {
+        vec![(MiB(0), size)]
+    } else if is_local {
+        split_into_chunks(MiB(0), size).collect()
+    } else {
+        split_into_transfers(size).collect()
+    };
+    if !is_local {
+        let mut steps = transfer.steps_in_chunks(chunks.into_iter(), done);
+        steps.push(transfer.withdraw_step());
+        return steps;
     }
+
+    let Transfer { route, from, version, to, content } = transfer;
+    let index = to.index;
+    let copy = LocalCopy { node: route.source, from, version, to, content };
+    let mut steps = copy.steps(chunks.into_iter());
+    steps.push(Step::new(format!("release disk {index}"), copy.close_action()));
+    steps
 }
 
 /// What a new disk holds once these snapshots have been copied.

@@ -3,7 +3,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, has_active_snapshot_schedule};
 use gantry_model::config::{
-    DiskTemplate, Instance, Node, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
+    DiskTemplate, Instance, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, SnapshotUuid};
@@ -13,9 +13,9 @@ use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
-use super::SnapshotPlan;
 use super::copy::count_copies;
 use super::volumes::{SnapshotSync, VOLUMES_MAX};
+use super::{SnapshotPlan, online_nodes};
 use crate::steps::disk_damage::check_intact;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
@@ -41,11 +41,6 @@ fn next_name(instance: &Instance) -> String {
 
 fn find_snapshot_record(done: &[StepRecord]) -> Option<&StepRecord> {
     done.iter().find(|record| record.call::<InstanceSnapshot>().is_some())
-}
-
-fn online_nodes<'a>(state: &'a ClusterState, instance: &Instance) -> Vec<&'a Node> {
-    let nodes = instance.nodes().filter_map(|node| state.nodes.get(&node));
-    nodes.filter(|node| !node.offline).map(AsRef::as_ref).collect()
 }
 
 /// Checks that each node can hold one more copy of the disks, if a snapshot is such a copy.

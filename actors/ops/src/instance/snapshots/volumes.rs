@@ -15,9 +15,9 @@ use gantry_model::rpc::calls::{
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use super::SnapshotPlan;
-use super::copy::VolumeCopy;
-use crate::steps::transfer::CopyRoute;
+use super::copy::chunked_steps;
+use super::{SnapshotPlan, online_nodes};
+use crate::steps::transfer::{CopyRoute, Transfer};
 use crate::steps::wipe::wipe_chunks_steps;
 
 /// How many volumes the snapshots of one instance may have on a node. One job must be able to copy
@@ -42,8 +42,8 @@ pub(super) fn fill_steps(
     // A wipe of the last MiB includes the space by which LVM has rounded the volume up.
     steps.extend(wipe_chunks_steps(&to, MiB(to.size.0.saturating_sub(1)), route.target));
     let version = DiskVersion::Snapshot(snapshot.uuid);
-    let copy = VolumeCopy { route, from, version, to, content: TargetContent::Unknown };
-    steps.extend(copy.steps(owner, done));
+    let copy = Transfer { route, from, version, to, content: TargetContent::Unknown };
+    steps.extend(chunked_steps(copy, owner, done));
     steps
 }
 
@@ -70,8 +70,7 @@ pub(crate) struct SnapshotSync {
 
 impl SnapshotSync {
     pub(crate) fn plan(state: &ClusterState, instance: &Instance) -> Self {
-        let nodes = instance.nodes().filter_map(|node| state.nodes.get(&node));
-        let routes = match nodes.filter(|node| !node.offline).collect::<Vec<_>>()[..] {
+        let routes = match online_nodes(state, instance)[..] {
             [one, other] if instance.disk_template.features().snapshots_are_volumes => {
                 vec![CopyRoute::new(state, one, other), CopyRoute::new(state, other, one)]
             }
