@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The default timeout of a command. A shorter one would make tools fail on a busy machine; with a
@@ -32,12 +34,30 @@ pub struct Command {
 }
 
 /// The standard input of a program. `Debug` hides it, because it is how programs get passwords.
-#[derive(Clone, PartialEq, Eq)]
-struct Input(Vec<u8>);
+#[derive(Clone)]
+pub(super) enum Input {
+    Bytes(Vec<u8>),
+    File(Arc<File>),
+}
+
+impl PartialEq for Input {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Bytes(own), Self::Bytes(other)) => own == other,
+            (Self::File(own), Self::File(other)) => Arc::ptr_eq(own, other),
+            _ => false,
+        }
+    }
+}
+
+impl Eq for Input {}
 
 impl std::fmt::Debug for Input {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} bytes", self.0.len())
+        match self {
+            Self::Bytes(bytes) => write!(f, "{} bytes", bytes.len()),
+            Self::File(_) => f.write_str("a file"),
+        }
     }
 }
 
@@ -112,7 +132,15 @@ impl Command {
     /// Sets the standard input for [`run`](crate::CommandRunner::run). By default it is empty.
     #[must_use]
     pub fn input(mut self, bytes: impl Into<Vec<u8>>) -> Self {
-        self.input = Some(Input(bytes.into()));
+        self.input = Some(Input::Bytes(bytes.into()));
+        self
+    }
+
+    /// Gives the program an open file as its standard input. A `flock` on that file then lasts
+    /// until the program has exited, even if this process dies first.
+    #[must_use]
+    pub fn input_file(mut self, file: Arc<File>) -> Self {
+        self.input = Some(Input::File(file));
         self
     }
 
@@ -140,8 +168,8 @@ impl Command {
         self.dies_with_parent
     }
 
-    pub(super) fn input_bytes(&self) -> Option<&[u8]> {
-        self.input.as_ref().map(|input| input.0.as_slice())
+    pub(super) fn get_input(&self) -> Option<&Input> {
+        self.input.as_ref()
     }
 
     /// The path of the program.

@@ -225,8 +225,12 @@ fn memory_file(bytes: &[u8]) -> std::io::Result<File> {
 
 async fn run(command: Command) -> Result<Output, CommandError> {
     let mut os_command = build_os_command(&command)?;
-    if let Some(bytes) = command.input_bytes() {
-        os_command.stdin(memory_file(bytes).map_err(|source| start_error(&command, source))?);
+    if let Some(input) = command.get_input() {
+        let file = match input {
+            super::command::Input::Bytes(bytes) => memory_file(bytes),
+            super::command::Input::File(file) => file.try_clone(),
+        };
+        os_command.stdin(file.map_err(|source| start_error(&command, source))?);
     }
     os_command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     tracing::debug!(command = command.line(), "running a program");
