@@ -13,6 +13,7 @@
 //! Writing data to a disk does not depend on the backend: see [`Content`](crate::Content).
 
 pub(crate) mod checkpoints;
+pub(crate) mod cluster_lock;
 pub(crate) mod fence;
 pub(crate) mod grow;
 pub(crate) mod mirror;
@@ -136,6 +137,8 @@ pub struct Capabilities<'a> {
     pub mirror: Option<&'a dyn Mirror>,
     /// Other nodes can be prevented from writing to a disk.
     pub fence: Option<&'a dyn crate::Fence>,
+    /// All nodes share the metadata, and change them under a lock.
+    pub shared_metadata: Option<&'a dyn crate::SharedMetadata>,
     /// Disks are in volume groups, which can be managed.
     pub groups: Option<&'a dyn VolumeGroups>,
     /// Disks are managed by providers, which can be listed.

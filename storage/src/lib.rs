@@ -5,7 +5,9 @@
 //! [`Mirror`].
 //!
 //! - Files and logical volumes: [`FileStorage`], [`LvmStorage`], [`ThinStorage`].
+//! - ZFS volumes: [`ZfsStorage`].
 //! - Replicated volumes: [`DrbdStorage`].
+//! - Logical volumes that all nodes see: [`SanStorage`].
 //! - External storage: [`RbdStorage`], [`GlusterStorage`], [`ExtStorage`], [`BlockdevStorage`].
 //! - Backends of an embedding program: [`ProviderRouter`].
 //! - No data: [`DisklessStorage`] and [`fake`].
@@ -38,6 +40,7 @@ mod lvm;
 mod provider_router;
 mod rbd;
 mod registry;
+mod zfs;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,6 +54,7 @@ pub use content::checksums::{CHECKSUM_BLOCK_BYTES, block_checksums};
 pub use content::dump::{DumpReader, DumpTarget, DumpWriter};
 pub use content::transfer::{RangeReader, RangeWriter, copy_range};
 pub use contract::checkpoints::DiskCheckpoints;
+pub use contract::cluster_lock::{ClusterLock, SharedMetadata};
 pub use contract::fence::Fence;
 pub use contract::grow::Grow;
 pub use contract::mirror::{Arbiter, Mirror, ObservedReplica, Suspension};
@@ -72,10 +76,11 @@ pub use file::allowed_paths::AllowedPaths;
 pub use file::shared_marker::SharedMarker;
 pub use gluster::GlusterStorage;
 pub use image::{ImageFile, ImageFormat, ImageProblem, find_checksum, sha256_of, verify_checksum};
-pub use lvm::{LvmStorage, ThinStorage, create_group, list_machine_disks};
+pub use lvm::{LvmStorage, SanStorage, ThinStorage, create_group, list_machine_disks};
 pub use provider_router::ProviderRouter;
 pub use rbd::RbdStorage;
 pub use registry::StorageRegistry;
+pub use zfs::ZfsStorage;
 
 /// What the built-in backends need to know about their node.
 pub struct NodeStorageConfig<'a> {
@@ -93,6 +98,8 @@ pub struct NodeStorageConfig<'a> {
     pub provider_dirs: Vec<PathBuf>,
     /// Where the attachments of `ext` disks are recorded.
     pub attached_dir: PathBuf,
+    /// A file that LVM's commands keep locked while they change the metadata of a SAN.
+    pub san_lock_file: PathBuf,
     /// Where fake disks are recorded.
     pub fake_dir: PathBuf,
 }
@@ -122,13 +129,17 @@ pub fn built_in_backends(config: NodeStorageConfig<'_>) -> Result<StorageRegistr
         Arc::new(fake::FakeStorage::mirrored(&fakes, config.node)),
     ];
     if !config.shared_file_dir.is_empty() {
-        let shared = FileStorage::shared(config.shared_file_dir, pool)?
+        let shared = FileStorage::shared(config.shared_file_dir, pool.clone())?
             .with_marker(SharedMarker::new(config.cluster))
             .with_foreign_directory(config.file_dir);
         backends.push(Arc::new(shared.with_allowed_paths(allowed)));
     }
-    // LVM works for root only.
+    // LVM and ZFS work for root only.
     if nix::unistd::geteuid().is_root() {
+        let san =
+            SanStorage::new(runner.clone(), pool.clone(), config.cluster, config.san_lock_file);
+        backends.push(Arc::new(san));
+        backends.push(Arc::new(ZfsStorage::new(runner.clone(), pool)));
         let lvm = Arc::new(LvmStorage::new(runner.clone()));
         backends.push(Arc::new(DrbdStorage::new(runner, Arc::clone(&lvm))));
         backends.push(Arc::new(ThinStorage::new(Arc::clone(&lvm))));

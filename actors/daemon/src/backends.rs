@@ -67,6 +67,7 @@ pub fn build_storage_registry(
         allowed_paths: AllowedPaths::new(state_dir.storage_paths_file()),
         provider_dirs,
         attached_dir: state_path.join("attached"),
+        san_lock_file: state_path.join("san.lock"),
         fake_dir: state_dir.fake_dir().join("disks"),
     };
     gantry_storage::built_in_backends(config)

@@ -8,6 +8,7 @@ use crate::ids::{JobId, Revision};
 use crate::lease::{Lease, LeaseChange};
 use crate::names::NodeName;
 use crate::params::InheritedValue;
+use crate::san_lock::SanLock;
 use crate::units::{Millis, Timestamp};
 
 /// The part of a node that changes without a job or a lock, and so leaves its serial number alone.
@@ -20,6 +21,8 @@ pub struct FencingRecord {
     pub fenced: Option<Fenced>,
     /// What the last check of the node's fence agent has found.
     pub controller_problem: Option<ControllerProblem>,
+    #[serde(default, skip_serializing_if = "SanLock::is_unused")]
+    pub san_lock: SanLock,
 }
 
 impl FencingRecord {
@@ -115,6 +118,8 @@ pub enum FencingChange {
     /// Also marks the node offline. Refused for a lease that is not the node's armed one.
     Fence(Proof),
     Controller(Option<ControllerProblem>),
+    /// Refused unless it is the next version, and for a lock that another node holds.
+    SanLock(SanLock),
 }
 
 /// What happens to the guests of a machine that shuts down.

@@ -37,6 +37,7 @@ pub mod params;
 pub mod query;
 pub mod reasons;
 pub mod rpc;
+pub mod san_lock;
 pub mod schedule;
 pub mod search_paths;
 pub mod sizes;

@@ -23,11 +23,23 @@ pub enum StorageKind {
     Rados,
     /// Gluster volumes.
     Gluster,
+    /// ZFS pools.
+    Zfs,
+    /// Volume groups on a SAN.
+    San,
 }
 
 impl StorageKind {
-    pub const ALL: [Self; 6] =
-        [Self::File, Self::SharedFile, Self::LvmPv, Self::LvmVg, Self::Rados, Self::Gluster];
+    pub const ALL: [Self; 8] = [
+        Self::File,
+        Self::SharedFile,
+        Self::LvmPv,
+        Self::LvmVg,
+        Self::Rados,
+        Self::Gluster,
+        Self::Zfs,
+        Self::San,
+    ];
 
     /// Ganeti's name for the storage type.
     #[must_use]
@@ -39,6 +51,8 @@ impl StorageKind {
             Self::LvmVg => "lvm-vg",
             Self::Rados => "rados",
             Self::Gluster => "gluster",
+            Self::Zfs => "zfs",
+            Self::San => "san",
         }
     }
 
@@ -56,6 +70,8 @@ impl StorageKind {
             DiskTemplate::SharedFile => Some(Self::SharedFile),
             DiskTemplate::Rbd => Some(Self::Rados),
             DiskTemplate::Gluster => Some(Self::Gluster),
+            DiskTemplate::Zfs => Some(Self::Zfs),
+            DiskTemplate::San => Some(Self::San),
             other => other.is_on_lvm().then_some(Self::LvmVg),
         }
     }
@@ -69,6 +85,8 @@ impl StorageKind {
             Self::LvmPv | Self::LvmVg => DiskTemplate::Plain,
             Self::Rados => DiskTemplate::Rbd,
             Self::Gluster => DiskTemplate::Gluster,
+            Self::Zfs => DiskTemplate::Zfs,
+            Self::San => DiskTemplate::San,
         }
     }
 }

@@ -502,6 +502,7 @@ impl Storage for FakeStorage {
     fn capabilities(&self) -> Capabilities<'_> {
         let mirror = self.mirrored.then_some(self as &dyn Mirror);
         Capabilities {
+            shared_metadata: None,
             snapshot: None,
             user_snapshots: None,
             checkpoints: None,

@@ -65,9 +65,8 @@ pub(super) async fn find_problems(
         if device.kind.starts_with("raid") {
             problems.extend(check_array(runner, group, &device.kname));
         } else if device.kind == "mpath" {
-            let status = Command::new(DMSETUP).args(["status", "--noflush", "--", &device.name]);
-            let status = runner.run(status.timeout(COMMAND_TIMEOUT)).await;
-            let status = status.map_err(|error| tool_error("dmsetup", error))?.text();
+            let status = read_status(runner, &device.name).await;
+            let status = status.map_err(|error| tool_error("dmsetup", error))?;
             problems.extend(check_paths(group, &device.name, &status));
         }
     }
@@ -95,15 +94,30 @@ fn check_array(runner: &dyn CommandRunner, group: &str, name: &str) -> Option<Pr
     (n_missing > 0).then(|| Problem::new(Code::NodeStorage, text, fix).error_if(false))
 }
 
+async fn read_status(runner: &dyn CommandRunner, name: &str) -> Result<String, CommandError> {
+    let status = Command::new(DMSETUP).args(["status", "--noflush", "--", name]);
+    Ok(runner.run(status.timeout(COMMAND_TIMEOUT)).await?.text())
+}
+
+/// The number of working paths to a physical volume. A device without multipath has one.
+pub(super) async fn count_working_paths(runner: &dyn CommandRunner, device: &str) -> usize {
+    let Some(name) = device.strip_prefix("/dev/mapper/") else { return 1 };
+    match read_status(runner, name).await {
+        Ok(status) if status.contains(" multipath ") => count_paths(&status, "A"),
+        _ => 1,
+    }
+}
+
 /// `status` is what `dmsetup status` prints for the device. It lists each path as `MAJOR:MINOR`,
 /// followed by `A` if it is active or `F` if it has failed.
-fn check_paths(group: &str, name: &str, status: &str) -> Option<Problem> {
+fn count_paths(status: &str, state: &str) -> usize {
     let words: Vec<&str> = status.split_whitespace().collect();
-    let count = |state: &str| {
-        words.windows(2).filter(|pair| pair[0].contains(':') && pair[1] == state).count()
-    };
-    let n_active = count("A");
-    let condition = match (n_active, count("F")) {
+    words.array_windows().filter(|[path, word]| path.contains(':') && *word == state).count()
+}
+
+fn check_paths(group: &str, name: &str, status: &str) -> Option<Problem> {
+    let n_active = count_paths(status, "A");
+    let condition = match (n_active, count_paths(status, "F")) {
         (0, _) => "has no working path",
         // A path whose session has ended is not listed at all.
         (1, _) => "has only one working path",

@@ -10,6 +10,7 @@ mod filter;
 mod groups;
 mod health;
 pub(crate) mod report;
+mod san;
 mod setup;
 mod snapshot;
 pub(crate) mod snapshot_volumes;
@@ -31,6 +32,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::report::LogicalVolume;
+pub use self::san::SanStorage;
 pub use self::setup::{create_group, list_machine_disks};
 pub use self::thin::ThinStorage;
 use self::tools::{LvmTools, VolumeName};

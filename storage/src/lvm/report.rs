@@ -34,6 +34,12 @@ pub(crate) struct PhysicalVolume {
     /// Whether the device is missing from its volume group.
     #[serde(deserialize_with = "flag")]
     pub(crate) pv_missing: bool,
+    pub(crate) pv_uuid: String,
+    /// The owner of the volume group; empty if any machine may use it.
+    pub(crate) vg_systemid: String,
+    /// The number of volumes in the group.
+    #[serde(deserialize_with = "number")]
+    pub(crate) lv_count: u64,
 }
 
 /// A logical volume. Fields that were not requested have their default values.

@@ -1,6 +1,7 @@
 //! Runs LVM's commands.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -61,6 +62,10 @@ pub(crate) struct VolumeGroup {
 pub(crate) struct LvmTools {
     pub(super) runner: Arc<dyn CommandRunner>,
     settings: Arc<Mutex<Option<CachedSettings>>>,
+    /// More settings for each command, with a leading space.
+    extra_config: String,
+    /// A locked file that each command inherits.
+    lock: Option<Arc<File>>,
 }
 
 /// The settings, with the modification times of the files in [`CONFIG_FILES`].
@@ -75,14 +80,28 @@ pub(super) fn lvm_error(
 }
 
 /// Whether a failed command printed `text`.
-fn output_contains(error: &CommandError, text: &str) -> bool {
+pub(super) fn output_contains(error: &CommandError, text: &str) -> bool {
     matches!(error, CommandError::Failed { stdout_tail, stderr_tail, .. }
         if stderr_tail.contains(text) || stdout_tail.contains(text))
 }
 
 impl LvmTools {
     pub(crate) fn new(runner: Arc<dyn CommandRunner>) -> Self {
-        Self { runner, settings: Arc::default() }
+        Self { runner, settings: Arc::default(), extra_config: String::new(), lock: None }
+    }
+
+    /// Acts as the owner of the groups with this system ID. Another machine may have created them,
+    /// so LVM must not rely on the devices that it remembers.
+    pub(super) fn with_system_id(self, id: &str) -> Self {
+        let extra_config = format!(
+            " global/system_id_source=\"lvmlocal\" local/system_id=\"{id}\" devices/hints=\"none\""
+        );
+        Self { extra_config, ..self }
+    }
+
+    /// Keeps the lock on `file` for as long as one of the commands runs.
+    pub(super) fn holding(&self, file: File) -> Self {
+        Self { lock: Some(Arc::new(file)), ..self.clone() }
     }
 
     pub(super) async fn load_device_settings(&self) -> Result<Arc<DeviceSettings>, CommandError> {
@@ -102,23 +121,26 @@ impl LvmTools {
         Ok(settings)
     }
 
-    async fn run<'a>(
+    pub(super) async fn run<'a>(
         &self,
         command: &str,
         arguments: impl IntoIterator<Item = &'a str>,
     ) -> Result<Output, CommandError> {
         let filters = self.load_device_settings().await?.config_with_guest_filter();
-        let command = Command::new(LVM)
+        let mut command = Command::new(LVM)
             .arg(command)
             // Without this, newer versions write their errors into the report.
-            .args(["--config", &format!("log/report_command_log=0 {filters}")])
+            .args(["--config", &format!("log/report_command_log=0 {filters}{}", self.extra_config)])
             .args(arguments)
             .env("LVM_SUPPRESS_FD_WARNINGS", "1")
             .timeout(COMMAND_TIMEOUT);
+        if let Some(lock) = &self.lock {
+            command = command.input_file(Arc::clone(lock));
+        }
         self.runner.run(command).await
     }
 
-    async fn run_report(
+    pub(super) async fn run_report(
         &self,
         command: &str,
         fields: &str,
@@ -451,7 +473,7 @@ impl LvmTools {
 }
 
 /// Sums physical volumes by group. LVM's own free space includes missing and unallocatable devices.
-fn sum_by_group(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, VolumeGroup> {
+pub(super) fn sum_by_group(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, VolumeGroup> {
     let mut groups: BTreeMap<String, VolumeGroup> = BTreeMap::new();
     for volume in volumes.into_iter().filter(|volume| !volume.vg_name.is_empty()) {
         let group = groups.entry(volume.vg_name.clone()).or_default();

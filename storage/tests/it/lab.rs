@@ -1,7 +1,7 @@
-//! The conformance suites for thin volumes, DRBD, Ceph, Gluster and external providers.
+//! The conformance suites for thin volumes, ZFS, a SAN, DRBD, Ceph, Gluster and providers.
 //!
 //! They need the real software, which `cargo xtask lab conformance` sets up. That command passes
-//! the volume group in `GANTRY_TEST_VG`. DRBD replicas have a peer only in the `pair` module.
+//! the group or pool in `GANTRY_TEST_VG`. DRBD replicas have a peer only in the `pair` module.
 //!
 //! covers: D3 D6 D7 D8 D71 D74 D75 D76 D81 D82 D83
 
@@ -23,7 +23,7 @@ use gantry_model::units::MiB;
 use gantry_storage::conformance::StorageFixture;
 use gantry_storage::{
     AllowedPaths, DrbdStorage, ExtStorage, GlusterStorage, LvmStorage, RbdStorage, Storage,
-    ThinStorage,
+    ThinStorage, ZfsStorage,
 };
 use uuid::Uuid;
 
@@ -47,6 +47,8 @@ impl LabFixture {
         let name = format!("{uuid}.disk0");
         match self.template {
             DiskTemplate::Thin => DiskLocation::Thin { group, name },
+            DiskTemplate::San => DiskLocation::San { group, name },
+            DiskTemplate::Zfs => DiskLocation::Zfs { pool: group, name },
             DiskTemplate::Rbd => {
                 let pool = "rbd".into();
                 let namespace = "guests".into();
@@ -97,6 +99,8 @@ impl StorageFixture for LabFixture {
         let lvm = Arc::new(LvmStorage::new(runner.clone()));
         match self.template {
             DiskTemplate::Thin => Arc::new(ThinStorage::new(lvm)),
+            DiskTemplate::San => crate::san::start(runner, dir),
+            DiskTemplate::Zfs => Arc::new(ZfsStorage::new(runner, pool)),
             DiskTemplate::Rbd => Arc::new(RbdStorage::new(runner)),
             DiskTemplate::Gluster => {
                 Arc::new(GlusterStorage::new(runner, pool, AllowedPaths::new(dir.join("paths"))))
@@ -167,6 +171,8 @@ macro_rules! suites {
 suites! {
     drbd: Drbd capacity_tests;
     thin: Thin capacity_tests growth_tests growth_capacity_tests snapshot_tests user_snapshot_tests;
+    zfs: Zfs capacity_tests growth_tests growth_capacity_tests snapshot_tests user_snapshot_tests;
+    san: San capacity_tests growth_tests growth_capacity_tests;
     rbd: Rbd growth_tests user_snapshot_tests;
     gluster: Gluster growth_tests;
     ext: Ext growth_tests;

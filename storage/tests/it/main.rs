@@ -7,3 +7,4 @@ mod file;
 mod images;
 mod lab;
 mod replay;
+mod san;

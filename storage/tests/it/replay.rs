@@ -3,6 +3,7 @@
 mod drbd;
 mod lvm;
 mod shared;
+mod zfs;
 
 use std::io::{Seek, SeekFrom, Write};
 use std::ops::Range;

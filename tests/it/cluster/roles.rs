@@ -15,19 +15,19 @@ use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
 use gantry_model::messages::{
     AcquireLocks, AnnounceAbsence, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob,
     CertificateIssue, CertificateRenew, CertificateRevoke, ChangeAdoption, ChangeJobPriority,
-    ChangeQueue, ClusterKeyFetch, ConfirmMaster, ConfirmStep, ConnectDisplay, ConnectGuest,
-    ExpediteStop, ExportState, FollowMaster, GatherFacts, HandOver, HoldMasterIp, ImportObjects,
-    InstallTerm, JobControlChanged, Join, LeaveCluster, MasterFailover, MasterHasChanged, Merge,
-    MoveToCluster, OpenDisplay, PauseWatcher, Ping, PingOthers, PlanJob, PutFile, QueryActorTree,
-    QueryActors, QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents, QueryFields,
-    QueryFlight, QueryGuestAddresses, QueryHealth, QueryHistory, QueryJobs, QueryLinks,
-    QueryLocalGuests, QueryLocks, QueryLogin, QueryRevocationList, QueryStamp, QueryTable,
-    QueryThisNode, QueryTrust, QueryUsage, QueryUsageHistory, QueryVolumeDetails, ReadConsole,
-    ReadLocalConsole, ReadTunnel, RelayRenewal, ReleaseLocks, ReleaseMasterIp, RenewLease, Report,
-    ReportLocal, ReportReplicas, RunOnce, RunShell, SearchTags, SelfFence, StartLocally,
-    StopLocally, SubmitJobs, SyncNetworks, TokenIssue, TunnelId, WaitJob, WriteConsole,
-    WriteLocalConsole, WriteTunnel, cluster_path, inspector_path, job_path, local_path, locks_path,
-    master_ip_path, networks_path,
+    ChangeQueue, ChangeSanLock, ClusterKeyFetch, ConfirmMaster, ConfirmStep, ConnectDisplay,
+    ConnectGuest, ExpediteStop, ExportState, FollowMaster, GatherFacts, HandOver, HoldMasterIp,
+    ImportObjects, InstallTerm, JobControlChanged, Join, LeaveCluster, MasterFailover,
+    MasterHasChanged, Merge, MoveToCluster, OpenDisplay, PauseWatcher, Ping, PingOthers, PlanJob,
+    PutFile, QueryActorTree, QueryActors, QueryCertificates, QueryCluster, QueryClusterInventory,
+    QueryEvents, QueryFields, QueryFlight, QueryGuestAddresses, QueryHealth, QueryHistory,
+    QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks, QueryLogin, QueryRevocationList,
+    QueryStamp, QueryTable, QueryThisNode, QueryTrust, QueryUsage, QueryUsageHistory,
+    QueryVolumeDetails, ReadConsole, ReadLocalConsole, ReadTunnel, RelayRenewal, ReleaseLocks,
+    ReleaseMasterIp, RenewLease, Report, ReportLocal, ReportReplicas, RunOnce, RunShell,
+    SearchTags, SelfFence, StartLocally, StopLocally, SubmitJobs, SyncNetworks, TokenIssue,
+    TunnelId, WaitJob, WriteConsole, WriteLocalConsole, WriteTunnel, cluster_path, inspector_path,
+    job_path, local_path, locks_path, master_ip_path, networks_path,
 };
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
@@ -148,10 +148,11 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     entries.into_iter().chain(report_messages(&to)).chain(more).collect()
 }
 
-fn report_messages(to: &ActorPath) -> [MessageEntry; 6] {
+fn report_messages(to: &ActorPath) -> [MessageEntry; 7] {
     [
         entry::<RenewLease>(to),
         entry::<ConfirmStep>(to),
+        entry::<ChangeSanLock>(to),
         entry::<AnnounceAbsence>(to),
         entry::<Report>(to),
         entry::<ReportLocal>(to),

@@ -30,6 +30,7 @@ mod queue;
 mod replicas;
 mod reports;
 mod repositories;
+mod san_lock;
 mod sealing;
 mod submit;
 mod transitions;
@@ -50,12 +51,12 @@ use gantry_model::jobs::{JobRecord, follow_up_jobs};
 use gantry_model::levels::LevelStatus;
 use gantry_model::messages::{
     AnnounceAbsence, ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew,
-    CertificateRevoke, ChangeAdoption, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
-    ConfirmMaster, ConfirmStep, ExportState, GetInstances, HandOver, ImportObjects, Join,
-    LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob, QueryCertificates, QueryCluster,
-    QueryClusterInventory, QueryEvents, QueryFields, QueryHealth, QueryHistory, QueryJobs,
-    QueryRevocationList, QueryTable, QueryTrust, RenewLease, Report, ReportLocal, ReportReplicas,
-    SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
+    CertificateRevoke, ChangeAdoption, ChangeJobPriority, ChangeQueue, ChangeSanLock,
+    ClusterKeyFetch, ConfirmMaster, ConfirmStep, ExportState, GetInstances, HandOver,
+    ImportObjects, Join, LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob,
+    QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents, QueryFields, QueryHealth,
+    QueryHistory, QueryJobs, QueryRevocationList, QueryTable, QueryTrust, RenewLease, Report,
+    ReportLocal, ReportReplicas, SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
 };
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
@@ -357,6 +358,7 @@ impl Actor for ClusterActor {
             .on::<ReportReplicas>()
             .on::<RenewLease>()
             .on::<ConfirmStep>()
+            .on::<ChangeSanLock>()
             .on::<AnnounceAbsence>()
             .on::<ConfirmMaster>()
     }

@@ -103,6 +103,9 @@ impl NodeChange {
         if let Some(role) = self.role {
             node.set_role(role);
         }
+        if node.offline && self.powered == Some(false) {
+            node.fencing.san_lock.revoke();
+        }
         if let Some(displaced) = &self.displaced {
             node.displaced.clone_from(displaced);
         }

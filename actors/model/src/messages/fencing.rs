@@ -8,6 +8,7 @@ use crate::fencing::AbsenceKind;
 use crate::ids::NodeUuid;
 use crate::jobs::steps::StepId;
 use crate::lease::{LeaseVerdict, WatchdogStatus};
+use crate::names::NodeName;
 
 /// Asks whether a node is alive. The answer identifies the run of its daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +68,30 @@ pub enum AbsenceAck {
     Disarming,
 }
 
+/// Takes or releases the [lock on the metadata of the SAN](crate::san_lock).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ChangeSanLock {
+    pub node: NodeUuid,
+    pub holds: bool,
+    /// The version of the node's part of the lock, as far as the node knows.
+    pub version: u64,
+}
+
+/// The answer to [`ChangeSanLock`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum SanLockAnswer {
+    /// The log has the change, and this version.
+    Changed(u64),
+    /// Nothing has changed, because the log has this other version.
+    Outdated(u64),
+    HeldBy(NodeName),
+}
+
 super::messages! {
+    ChangeSanLock = "cluster.change-san-lock", Peer, Result<SanLockAnswer, Fault>;
     Ping = "node.ping", Peer, BootId;
     PingOthers = "node.ping-others", Consensus, Vec<NodeUuid>;
     RelayRenewal = "node.relay-renewal", Peer, Result<LeaseVerdict, Fault>;

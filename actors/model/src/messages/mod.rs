@@ -45,7 +45,8 @@ pub use events::{
     USER_SOURCE,
 };
 pub use fencing::{
-    AbsenceAck, AnnounceAbsence, ConfirmStep, Ping, PingOthers, RelayRenewal, RenewLease,
+    AbsenceAck, AnnounceAbsence, ChangeSanLock, ConfirmStep, Ping, PingOthers, RelayRenewal,
+    RenewLease, SanLockAnswer,
 };
 use gantry_wire::ActorPath;
 pub use inspect::{

@@ -252,6 +252,14 @@ impl HealthReport {
         });
         shorten_definitions(&mut self.definitions, &mut TextBudget::new());
         TextBudget::new().fit_texts(&mut self.unknown_volumes);
+        TextBudget::new().fit_list(&mut self.leftovers, |budget, problem| {
+            budget.fit_text(&mut problem.text);
+            budget.fit_text(&mut problem.fix);
+        });
+        TextBudget::new().fit_list(&mut self.san_devices, |budget, device| {
+            budget.fit_text(&mut device.group);
+            budget.fit_text(&mut device.uuid);
+        });
         TextBudget::new().fit_texts(&mut self.missing_files);
         budget.fit_list(&mut self.bulk_fallbacks, |budget, (_, reason)| budget.fit_text(reason));
         self.unknown_replicas.truncate(POOLS_MAX);

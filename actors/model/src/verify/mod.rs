@@ -81,6 +81,10 @@ pub struct HealthReport {
     /// Logical volumes of the cluster's volume group that belong to none of the disks, as
     /// `group/name`.
     pub unknown_volumes: Vec<String>,
+    /// Problems that count only if no job has changed the node meanwhile, such as an unused volume.
+    pub leftovers: Vec<Problem>,
+    /// What the node sees of the volume groups on a SAN.
+    pub san_devices: Vec<SanDevice>,
     /// DRBD resources that belong to none of the disks.
     pub unknown_replicas: Vec<DiskUuid>,
     /// With exclusive storage, the sizes of the smallest and the largest device.
@@ -97,6 +101,17 @@ pub struct HealthReport {
     pub bulk_fallbacks: Vec<(NodeUuid, String)>,
     /// The running guests whose secure boot lacks Microsoft's certificates of 2023.
     pub guests_lacking_certificates: Vec<crate::ids::InstanceUuid>,
+}
+
+/// A physical volume on a SAN, as one node sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SanDevice {
+    pub group: String,
+    /// LVM's id of the physical volume, which is the same on all nodes.
+    pub uuid: String,
+    /// The number of working paths.
+    pub n_paths: u32,
 }
 
 /// How a disk differs from its record.

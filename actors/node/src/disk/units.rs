@@ -51,10 +51,12 @@ async fn list_units(
     match kind {
         StorageKind::LvmPv => require_volume_groups(&*storage)?.list_physical_volumes().await,
         StorageKind::LvmVg => require_volume_groups(&*storage)?.list_groups().await,
-        StorageKind::File | StorageKind::SharedFile => {
+        StorageKind::File | StorageKind::SharedFile | StorageKind::Zfs => {
             Ok(storage.list_pools().await?.into_iter().map(to_unit).collect())
         }
-        StorageKind::Rados | StorageKind::Gluster => measure_pools(&*storage, pools).await,
+        StorageKind::Rados | StorageKind::Gluster | StorageKind::San => {
+            measure_pools(&*storage, pools).await
+        }
     }
 }
 

@@ -54,12 +54,12 @@ async fn list(
     groups.list_volumes().await
 }
 
-/// The paths of the guests' disks. One example path stands for all DRBD and one for all RBD
-/// devices.
+/// The paths of the guests' disks. One example path stands for all devices of DRBD, RBD or ZFS.
 fn guest_devices(check: &HealthCheck) -> Vec<String> {
     let path = |disk: &Volume| match &disk.location {
         DiskLocation::Drbd { .. } => Some("/dev/drbd0".to_owned()),
         DiskLocation::Rbd { .. } => Some("/dev/rbd0".to_owned()),
+        DiskLocation::Zfs { .. } => Some("/dev/zd0".to_owned()),
         DiskLocation::Blockdev { path } => Some(path.clone()),
         _ => None,
     };
@@ -71,7 +71,9 @@ fn guest_devices(check: &HealthCheck) -> Vec<String> {
 fn check_filter(scanned: &[String]) -> Option<Problem> {
     let text = format!("LVM scans the disks of guests, such as {}", scanned.first()?);
     let rule = |path: &String| match path.as_str() {
-        "/dev/drbd0" | "/dev/rbd0" => format!("\"r|^{}|\"", path.trim_end_matches('0')),
+        "/dev/drbd0" | "/dev/rbd0" | "/dev/zd0" => {
+            format!("\"r|^{}|\"", path.trim_end_matches('0'))
+        }
         _ => format!("\"r|^{path}|\""),
     };
     let rules: Vec<_> = scanned.iter().map(rule).collect();

@@ -53,6 +53,8 @@ async fn check_storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport 
         }
         findings.disks.extend(part.disks);
         findings.unknown_volumes.extend(part.unknown_volumes);
+        findings.leftovers.extend(part.leftovers);
+        findings.san_devices.extend(part.san_devices);
         findings.unknown_replicas.extend(part.unknown_replicas);
         findings.device_sizes = findings.device_sizes.or(part.device_sizes);
         findings.drbd_version = findings.drbd_version.take().or(part.drbd_version);
@@ -79,7 +81,7 @@ async fn check_backend(
         return findings;
     }
     let mut problem = unresponsive_problem(template, "its pools and disks could not be checked");
-    if template.is_in_storage_cluster() {
+    if template.has_pool_parameters() {
         problem.code = Code::NodeStorage;
     }
     let disks = check.disks.iter().filter(|disk| examining_backend(disk) == template);
@@ -277,7 +279,7 @@ async fn check_pools(
                     format!("run `echo {directory} >>{}` there", list.display()),
                 )
             }
-            _ if backend.is_in_storage_cluster() => {
+            _ if backend.has_pool_parameters() => {
                 findings.problems.push(unusable_cluster_pool(pool, &error));
                 continue;
             }

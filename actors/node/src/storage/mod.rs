@@ -8,6 +8,7 @@ mod health;
 mod queue;
 mod registry;
 mod replicas;
+mod san_lock;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub(crate) use self::health::unresponsive_problem;
 use self::queue::{CommandQueue, Event};
 pub(crate) use self::registry::StorageActors;
 use self::replicas::ReplicaReporter;
+use self::san_lock::SanLockClient;
 use crate::hypervisor::HypervisorActors;
 
 /// How often waiting commands are reconsidered while nothing else happens, because the command that
@@ -186,6 +188,10 @@ impl Actor for StorageActor {
         self.drive_queue(ctx);
         if self.inherited.lock().is_watching_replicas {
             self.spawn_replica_watch(ctx);
+        }
+        let lock = Arc::new(SanLockClient::new(ctx.system().clone()));
+        if let Some(serving) = self.storage.serve_shared_metadata(lock) {
+            ctx.spawn_then(serving, |_, (), _| {});
         }
     }
 }

@@ -55,7 +55,7 @@ fn choose_live_source(
         let kind = if is_passthrough { "SCSI passthrough".to_owned() } else { kind.to_string() };
         return Err(wrong_state(format!(
             "instance {name} is running, and {kind} can only be backed up while it runs with the \
-             templates plain, thin, drbd, rbd and ext; shut it down first"
+             templates plain, thin, zfs, drbd, rbd and ext; shut it down first"
         )));
     };
     if let Some(reason) = describe_stale_replicas(facts, instance, node)?.into_iter().next() {

@@ -70,6 +70,11 @@ impl LogicalUnit for NodeRemove {
             );
             return refuse(&text, plain);
         }
+        if node.fencing.san_lock.is_held {
+            let advice = gantry_model::san_lock::advice(name);
+            let text = format!("node {name} may still change the metadata of the SAN; {advice}");
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
         let only_on_node = state
             .detached
             .values()

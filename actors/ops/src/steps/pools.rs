@@ -1,4 +1,4 @@
-//! Finds the pools in storage clusters that nodes must be able to use.
+//! Finds the pools that disk parameters name, and that nodes must therefore be able to use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,9 +34,9 @@ impl ClusterPools {
     }
 }
 
-/// The pools in storage clusters to which new disks of the enabled templates go.
+/// The pools that disk parameters name for new disks of the enabled templates.
 pub(crate) fn for_new_disks(defaults: Defaults<'_>) -> impl Iterator<Item = StoragePool> {
     let enabled = defaults.cluster.enabled_disk_templates.iter();
-    let remote = enabled.filter(|template| template.is_in_storage_cluster());
-    remote.map(move |template| StoragePool::for_new_disks(*template, None, defaults))
+    let named = enabled.filter(|template| template.has_pool_parameters());
+    named.map(move |template| StoragePool::for_new_disks(*template, None, defaults))
 }

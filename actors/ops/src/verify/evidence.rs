@@ -282,6 +282,7 @@ impl HealthCheckRecord {
             disks.extend(std::mem::take(&mut report.disks));
             if !is_stable {
                 (report.unknown_volumes, report.unknown_replicas) = Default::default();
+                report.leftovers.clear();
             }
         }
         Self { received_at, request_digest: is_stable.then(|| digest(check)), result, disks }

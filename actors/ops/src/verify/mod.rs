@@ -15,6 +15,7 @@ pub mod incidents;
 mod instances;
 mod nodes;
 mod receivers;
+pub(crate) mod san;
 mod snapshots;
 mod tasks;
 #[cfg(test)]
@@ -111,6 +112,7 @@ pub fn check_groups(
         let mut findings = Findings::default();
         fencing::check(&scope, &mut findings);
         nodes::check(&scope, &mut findings);
+        san::check(&scope, &mut findings);
         instances::check(&scope, &mut findings);
         nodes::check_placement(&scope, &risks, &mut findings);
         let checked_at = |node: &&Node| {

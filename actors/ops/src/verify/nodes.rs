@@ -193,6 +193,9 @@ fn check_orphans(
             format!("run `drbdsetup down {replica}` there"),
         );
     }
+    for problem in &examination.leftovers {
+        findings.add(name, problem.clone());
+    }
     if examination.unknown_volumes.is_empty() {
         return;
     }

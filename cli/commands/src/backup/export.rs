@@ -17,7 +17,7 @@ use gantry_model::units::Millis;
 /// Write the disks and parameters of an instance to a directory on a node
 ///
 /// A running guest is shut down, and starts again as soon as snapshots of its disks are taken. Only
-/// the templates plain, thin and drbd have such snapshots; the others need --long-sleep. The new
+/// the templates plain, thin, zfs and drbd have such snapshots; others need --long-sleep. The new
 /// export replaces earlier ones of the instance on all nodes, once it is complete.
 ///
 /// Example: gantry backup export -n node1.example web1

@@ -132,7 +132,10 @@ pub(super) fn disk_info(
                 child_info(1, "plain, metadata", meta_group, meta),
             ]));
         }
-        (DiskTemplate::Plain | DiskTemplate::Thin, [group, volume, ..]) => {
+        (
+            DiskTemplate::Plain | DiskTemplate::Thin | DiskTemplate::Zfs | DiskTemplate::San,
+            [group, volume, ..],
+        ) => {
             rows.push(("logical_id", Info::Text(format!("{group}/{volume}"))));
         }
         _ => rows.push(("logical_id", Info::Inline(id.to_vec()))),
@@ -166,7 +169,9 @@ fn child_info(index: usize, summary: &str, group: &str, volume: &str) -> Info {
 fn disk_path(template: DiskTemplate, logical_id: &[String]) -> Option<String> {
     let part = |index: usize| logical_id.get(index);
     match template {
-        DiskTemplate::Plain | DiskTemplate::Thin => Some(format!("/dev/{}/{}", part(0)?, part(1)?)),
+        DiskTemplate::Plain | DiskTemplate::Thin | DiskTemplate::Zfs | DiskTemplate::San => {
+            Some(format!("/dev/{}/{}", part(0)?, part(1)?))
+        }
         // Only the node knows where it has attached these disks.
         DiskTemplate::Drbd | DiskTemplate::Rbd | DiskTemplate::Ext => None,
         _ => part(1).cloned(),

@@ -14,8 +14,8 @@ pub(super) fn parse_snapshot_name(text: &str) -> Result<String, InvalidSnapshotN
 
 /// Take a snapshot of all disks of an instance
 ///
-/// The disks must be of template plain, drbd, thin, rbd, file or sharedfile. A guest pauses for a
-/// moment; with use_guest_agent, its agent freezes the file systems first.
+/// The disks must be of template plain, drbd, thin, zfs, rbd, file or sharedfile. A running guest
+/// pauses for a moment; with use_guest_agent, its agent freezes the file systems first.
 ///
 /// Example: gantry instance snapshot web1 before-upgrade
 #[derive(Clone, Debug, clap::Args)]

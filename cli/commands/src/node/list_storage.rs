@@ -16,7 +16,7 @@ use super::on_nodes::{OnNodesArgs, Row, list_on_nodes};
 /// Example: gantry node list-storage --storage-type lvm-pv node1.example
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Type of storage: file, sharedfile, lvm-vg, lvm-pv, rados or gluster
+    /// Type of storage: file, sharedfile, lvm-vg, lvm-pv, rados, gluster, zfs or san
     ///
     /// The default is the storage of the cluster's default disk template.
     #[arg(short = 't', long, value_name = "TYPE", value_parser = parse_storage_kind)]
@@ -27,7 +27,7 @@ pub(crate) struct Args {
 
 /// Parses a storage type for clap.
 pub(super) fn parse_storage_kind(text: &str) -> Result<StorageKind, ParseError> {
-    let expected = "file, sharedfile, lvm-vg, lvm-pv, rados or gluster";
+    let expected = "file, sharedfile, lvm-vg, lvm-pv, rados, gluster, zfs or san";
     let invalid = || ParseError::new("storage type", text, expected);
     StorageKind::from_word(text).ok_or_else(invalid)
 }

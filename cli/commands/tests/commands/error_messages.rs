@@ -52,7 +52,7 @@ const DISKS: &[&str] = &[
     "gnt-instance add -t file -s 1G --disk 0:size=1G web3",
     "gnt-instance add -t file web3",
     "gnt-instance add -t diskless -s 1G web3",
-    "gnt-instance add -t zfs -s 1G web3",
+    "gnt-instance add -t btrfs -s 1G web3",
     "gnt-instance add -t file -s 1G --file-driver blktap web3",
 ];
 
@@ -106,7 +106,7 @@ const PARAMETERS: &[&str] = &[
 
 // covers: C6 C26 P4 P8 P63
 const SETTINGS: &[&str] = &[
-    "gnt-cluster init --enabled-disk-templates zfs c.example",
+    "gnt-cluster init --enabled-disk-templates btrfs c.example",
     "gnt-cluster init --master-netdev 'a b' c.example",
     "gnt-cluster init --master-netmask 33 c.example",
     "gnt-cluster init --master-netmask 256 c.example",

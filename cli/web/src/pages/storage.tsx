@@ -67,7 +67,7 @@ function configure({ disk_templates, settings }: Cluster) {
         <Field.List
           name="disk_templates"
           label="Disk templates"
-          hint="Such as file, sharedfile, plain, thin, drbd or rbd. The first is the default."
+          hint="Such as file, sharedfile, plain, thin, zfs, drbd, san or rbd. The first is the default."
           required
           wide
         />

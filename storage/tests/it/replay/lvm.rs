@@ -1,10 +1,14 @@
 //! Replay tests of plain and thin volumes.
 //!
-//! The lab has the volume group `xenvg` on one disk of 8 GiB, with a thin pool.
+//! The lab has the volume group `xenvg` on one disk of 8 GiB, with a thin pool. For the SAN, it
+//! has the empty group `san`.
 
 use std::sync::Arc;
 
+use gantry_model::config::DiskTemplate;
+use gantry_model::config::disks::StoragePool;
 use gantry_model::rpc::calls::DiskRename;
+use gantry_model::verify::{HealthCheck, HealthReport};
 use gantry_storage::{LvmStorage, ThinStorage};
 
 use super::*;
@@ -51,5 +55,28 @@ async fn the_life_of_a_thin_volume() {
     snapshot_and_revert(&storage, &disk).await;
     track_changes(&session, &storage, &disk).await;
     remove(&storage, &disk).await;
+    session.finish();
+}
+
+/// Creating a disk writes to its device, so only the lab can do that.
+#[tokio::test]
+async fn the_checks_of_a_san() {
+    let session = Session::start("san", &["lvm2"]).await;
+    let storage = crate::san::start(session.clone(), session.directory());
+    let pool = |name| StoragePool::named(DiskTemplate::San, name);
+    for (name, reason) in [("xenvg", "has other volumes"), ("gone", "log in to the SAN")] {
+        let error = storage.pool_space(&pool(name)).await.expect_err("is refused");
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+
+    let location = DiskLocation::San { group: "san".into(), name: "a.disk0".into() };
+    let disk = Volume { size: MiB(1 << 20), ..volume(4, location) };
+    let error = storage.create(&new_disk(&disk)).await.expect_err("is too large");
+    assert!(error.to_string().contains("not enough free space"), "{error}");
+    remove(&*storage, &disk).await;
+
+    let mut report = HealthReport::default();
+    storage.check_health(&HealthCheck::default(), &pool("san"), &mut report).await.expect("usable");
+    assert_eq!((report.problems, report.san_devices.len()), (vec![], 1));
     session.finish();
 }

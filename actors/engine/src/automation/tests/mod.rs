@@ -2,5 +2,6 @@
 
 mod backup_rounds;
 mod fencing;
+mod san_lock;
 mod snapshot_schedule;
 mod watcher;

@@ -11,6 +11,7 @@ use gantry_model::fencing::{
 };
 use gantry_model::ids::NodeUuid;
 use gantry_model::lease::{LEASE_VOTERS_MIN, WatchdogTimeout};
+use gantry_model::san_lock::SanLock;
 use gantry_model::units::Timestamp;
 
 use crate::state::{ClusterState, n_voters, not_known_fault};
@@ -22,6 +23,9 @@ impl ClusterState {
         change: &FencingChange,
         at: Timestamp,
     ) -> Result<(), Fault> {
+        if let FencingChange::SanLock(new) = *change {
+            self.check_san_lock(uuid, new)?;
+        }
         let node = self.nodes.get_mut(&uuid);
         let node = node.ok_or_else(|| not_known_fault("Node", &uuid.to_string()))?;
         let record = &mut Arc::make_mut(node).fencing;
@@ -34,6 +38,7 @@ impl ClusterState {
                 record.absence.take_if(|absence| *absence == ended);
             }
             FencingChange::Controller(ref problem) => record.controller_problem.clone_from(problem),
+            FencingChange::SanLock(new) => record.san_lock = new,
             FencingChange::Fence(proof) => {
                 if let Proof::LeaseExpired(id) = proof
                     && record.armed_lease().is_none_or(|lease| lease.id != id)
@@ -43,6 +48,7 @@ impl ClusterState {
                 }
                 record.lease = None;
                 record.absence = None;
+                record.san_lock.revoke();
                 record.fenced = Some(Fenced { proof, at, last_job: self.last_job });
                 let powered = (proof == Proof::PoweredOff).then_some(false);
                 let offline = NodeChange { powered, ..NodeChange::from_role(NodeRole::Offline) };
@@ -52,10 +58,28 @@ impl ClusterState {
         Ok(())
     }
 
+    fn check_san_lock(&self, uuid: NodeUuid, new: SanLock) -> Result<(), Fault> {
+        let old = self.nodes.get(&uuid).map(|node| node.fencing.san_lock).unwrap_or_default();
+        let is_taken = self.san_lock_holder().is_some_and(|holder| holder.uuid != uuid);
+        if new != old.changed_to(new.is_held) || (new.is_held && is_taken) {
+            return Err(Fault::new(FaultCode::WrongState, "the lock on the SAN has changed"));
+        }
+        Ok(())
+    }
+
+    /// The only node that may be changing the metadata of a volume group on a SAN.
+    #[must_use]
+    pub fn san_lock_holder(&self) -> Option<&Node> {
+        self.nodes.values().map(AsRef::as_ref).find(|node| node.fencing.san_lock.is_held)
+    }
+
     /// After a recovery, the lost entries may have released any lease and brought back any node.
     pub(in crate::state) fn forget_fencing_records(&mut self) {
         for (uuid, mut node) in self.nodes.clone() {
-            Arc::make_mut(&mut node).fencing = FencingRecord::default();
+            // Its holder may still be frozen in the middle of a command.
+            let san_lock = node.fencing.san_lock;
+            Arc::make_mut(&mut node).fencing =
+                FencingRecord { san_lock, ..FencingRecord::default() };
             self.nodes.insert(uuid, node);
         }
     }

@@ -80,6 +80,8 @@ pub enum Backing {
     Directory,
     /// LVM volume groups. A new disk can choose one with `vg`.
     VolumeGroup,
+    /// A ZFS pool of the node, which a disk parameter names.
+    ZfsPool,
     /// The scripts of an external provider, which a new disk must name.
     Provider,
     /// Devices that an administrator has prepared. Gantry neither creates nor grows them.

@@ -17,9 +17,11 @@ mod parameters;
 mod plain;
 mod pool;
 mod rbd;
+mod san;
 mod sharedfile;
 mod temporary;
 mod thin;
+mod zfs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +48,9 @@ pub use self::plain::{
 };
 pub use self::pool::StoragePool;
 pub use self::rbd::{RbdOverrides, RbdParams, RbdPool};
+pub use self::san::{SanGroupName, SanOverrides, SanParams};
 pub use self::thin::THIN_POOL;
+pub use self::zfs::{ZFS_DATASET, ZfsOverrides, ZfsParams, ZfsPoolName};
 use crate::config::{Cluster, Defaults};
 use crate::ids::DiskUuid;
 use crate::names::InstanceName;
@@ -220,6 +224,17 @@ templates! {
         group: String,
         name: String,
     }
+    /// Sparse ZFS volumes, in the file system [`ZFS_DATASET`] of their pool.
+    Zfs "zfs" = zfs {
+        /// A pool, or a file system in one.
+        pool: String,
+        name: String,
+    }
+    /// Logical volumes in a volume group on a SAN, which all nodes see.
+    San "san" = san {
+        group: String,
+        name: String,
+    }
     /// Images in a Ceph cluster.
     Rbd "rbd" = rbd {
         pool: String,
@@ -267,6 +282,8 @@ disk_overrides! {
     gluster: GlusterOverrides,
     plain: PlainOverrides,
     rbd: RbdOverrides,
+    san: SanOverrides,
+    zfs: ZfsOverrides,
 }
 
 /// The parameters of each template that has any or that Ganeti has, sorted by template.
@@ -279,7 +296,9 @@ pub const DISK_PARAMETERS: &[(&str, &[InheritedSpec])] = &[
     ("gluster", GlusterParams::SPECS),
     ("plain", PlainParams::SPECS),
     ("rbd", RbdParams::SPECS),
+    ("san", SanParams::SPECS),
     ("sharedfile", &[]),
+    ("zfs", ZfsParams::SPECS),
 ];
 
 /// Returns Ganeti's names for these templates as a JSON list without duplicates.
@@ -314,10 +333,16 @@ impl DiskTemplate {
         self.features().backing == Backing::Directory
     }
 
-    /// Whether the disks are in a storage cluster, which the nodes reach over the network.
+    /// Whether the disks are in a storage cluster or a SAN, which all nodes reach over a network.
     #[must_use]
     pub fn is_in_storage_cluster(self) -> bool {
         self.features().lookup == Lookup::Remote
+    }
+
+    /// Whether disk parameters name the pool, so that each node group can have its own.
+    #[must_use]
+    pub fn has_pool_parameters(self) -> bool {
+        self.is_in_storage_cluster() || self.features().backing == Backing::ZfsPool
     }
 
     /// Whether users can keep snapshots of such disks.
@@ -424,7 +449,7 @@ impl DiskLocation {
     pub fn copy_location(&self, disk: DiskUuid, index: u32) -> Self {
         let mut copy = self.clone();
         match &mut copy {
-            Self::Plain { name, .. } | Self::Thin { name, .. } => {
+            Self::Plain { name, .. } | Self::Thin { name, .. } | Self::Zfs { name, .. } => {
                 *name = format!("{disk}.disk{index}");
             }
             Self::Ext { name, .. } => *name = format!("{disk}.ext.disk{index}"),

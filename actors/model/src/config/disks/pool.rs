@@ -10,7 +10,7 @@ use crate::config::Defaults;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum StoragePool {
-    /// A directory, a volume group or an external provider, which a node finds by its name.
+    /// A directory, a volume group, a ZFS pool or a provider, which a node finds by its name.
     Named {
         template: DiskTemplate,
         name: String,
@@ -37,6 +37,8 @@ impl StoragePool {
         match template {
             DiskTemplate::Rbd => Self::Rbd(RbdPool::for_new_disks(defaults)),
             DiskTemplate::Gluster => Self::Gluster(GlusterVolume::for_new_disks(name, defaults)),
+            DiskTemplate::San => Self::named(template, &super::san::group_for_new_disks(defaults)),
+            DiskTemplate::Zfs => Self::named(template, &super::zfs::pool_for_new_disks(defaults)),
             _ => Self::named(template, name),
         }
     }
@@ -66,6 +68,8 @@ impl StoragePool {
 impl std::fmt::Display for StoragePool {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
+            Self::Named { template: DiskTemplate::San, name } => write!(f, "SAN group {name}"),
+            Self::Named { template: DiskTemplate::Zfs, name } => write!(f, "ZFS pool {name}"),
             Self::Named { name, .. } => f.write_str(name),
             Self::Rbd(pool) => write!(f, "Ceph pool {}", pool.name),
             Self::Gluster(volume) => write!(f, "Gluster volume {}", volume.name),

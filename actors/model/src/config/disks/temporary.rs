@@ -9,9 +9,10 @@ impl Volume {
     #[must_use]
     pub fn data_volume(&self) -> Option<Self> {
         let location = match &self.location {
-            DiskLocation::Plain { .. } | DiskLocation::Thin { .. } | DiskLocation::Ext { .. } => {
-                self.location.clone()
-            }
+            DiskLocation::Plain { .. }
+            | DiskLocation::Thin { .. }
+            | DiskLocation::Zfs { .. }
+            | DiskLocation::Ext { .. } => self.location.clone(),
             DiskLocation::Drbd { group, name, .. } => {
                 DiskLocation::from_logical_volume(group.clone(), name.clone())
             }
@@ -27,6 +28,9 @@ impl Volume {
         let location = match data.location.clone() {
             DiskLocation::Thin { group, .. } => {
                 DiskLocation::Thin { group, name: format!("{}.snap.{id}", self.uuid) }
+            }
+            DiskLocation::Zfs { pool, .. } => {
+                DiskLocation::Zfs { pool, name: format!("{id}.snap") }
             }
             mut location @ DiskLocation::Ext { .. } => {
                 // The name is fixed, as in Ganeti, so a disk can have only one snapshot.

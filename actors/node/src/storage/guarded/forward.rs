@@ -90,6 +90,8 @@ impl Storage for GuardedStorage {
             checkpoints: own.checkpoints.is_some().then_some(self as &dyn DiskCheckpoints),
             mirror: own.mirror.is_some().then_some(self as &dyn Mirror),
             fence: own.fence.is_some().then_some(self as &dyn Fence),
+            // Only the storage actor uses it.
+            shared_metadata: None,
             groups: own.groups.is_some().then_some(self as &dyn VolumeGroups),
             providers: own.providers.is_some().then_some(self as &dyn Providers),
             recorder: own.recorder.is_some().then_some(self as &dyn WriteRecorder),

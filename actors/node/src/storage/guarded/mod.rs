@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{WorkGuard, stall};
 use gantry_model::config::Volume;
 use gantry_runtime::Platform;
-use gantry_storage::{Content, Storage, StorageError};
+use gantry_storage::{ClusterLock, Content, Storage, StorageError};
 
 use super::command::{Command, Effect, Outcome, Refusal, RunningCommand, Ticket};
 use super::handle::StorageHandle;
@@ -41,6 +41,20 @@ impl GuardedStorage {
 
     pub(crate) fn actor(&self) -> &StorageHandle {
         &self.actor
+    }
+
+    /// Returns the future that lets the backend lock its shared metadata; `None` if it has none.
+    pub(super) fn serve_shared_metadata(
+        &self,
+        lock: Arc<dyn ClusterLock>,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        self.backend.capabilities().shared_metadata?;
+        let backend = Arc::clone(&self.backend);
+        Some(async move {
+            if let Some(metadata) = backend.capabilities().shared_metadata {
+                metadata.serve(lock).await;
+            }
+        })
     }
 
     /// Returns the same backend for work that the storage actor runs one at a time. Its commands

@@ -21,7 +21,7 @@ fn new_pools<'a>(
         .enabled_disk_templates
         .iter()
         .filter(|template| template.rules().kind != DiskKind::Fake)
-        .filter(|template| !template.is_in_storage_cluster());
+        .filter(|template| !template.has_pool_parameters());
     stored.map(|template| (*template, (template.rules().pool)(new))).filter(|(template, pool)| {
         !old.enabled_disk_templates.contains(template) || *pool != (template.rules().pool)(old)
     })

@@ -1,4 +1,4 @@
-//! Checks that every node can use a Ceph pool or a Gluster volume before new disks go there.
+//! Checks that every node can use a pool of Ceph, Gluster, ZFS or a SAN before disks go there.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, Defaults, Node};
@@ -9,6 +9,7 @@ use gantry_model::verify::{Code, HealthCheck, Problem};
 
 use super::node_checks::online_hosts;
 use crate::steps::pools;
+use crate::verify::san::compare_views;
 use crate::{format_names, wrong_state};
 
 /// The codes of the problems that checking a pool can find.
@@ -45,26 +46,36 @@ pub(super) fn check(
     new: &Cluster,
 ) -> Result<Vec<String>, Fault> {
     let mut warnings = Vec::new();
-    let mut problems: Vec<(&Problem, Vec<&Node>)> = Vec::new();
+    let mut found = Vec::new();
+    let mut san_views = Vec::new();
     for node in online_hosts(state) {
         let Some(query) = query_for(state, node, old, new) else { continue };
         let Some(Fact::HealthReport(report)) = facts.get(node.uuid, &query) else {
             warnings.push(format!(" - WARNING: Node {} could not check the storage", node.name));
             continue;
         };
-        for problem in report.problems.iter().filter(|found| STORAGE_CODES.contains(&found.code)) {
-            match problems.iter_mut().find(|(known, _)| *known == problem) {
-                Some((_, nodes)) => nodes.push(node),
-                None => problems.push((problem, vec![node])),
-            }
+        let own = report.problems.iter().filter(|problem| STORAGE_CODES.contains(&problem.code));
+        found.extend(own.map(|problem| (node, problem.clone())));
+        san_views.push((node, report.san_devices.as_slice()));
+    }
+    // Each node group may have a SAN of its own.
+    san_views.sort_by_key(|(node, _)| node.group);
+    for views in san_views.chunk_by(|(one, _), (other, _)| one.group == other.group) {
+        found.extend(compare_views(views));
+    }
+    let mut problems: Vec<(Problem, Vec<&Node>)> = Vec::new();
+    for (node, problem) in found {
+        match problems.iter_mut().find(|(known, _)| *known == problem) {
+            Some((_, nodes)) => nodes.push(node),
+            None => problems.push((problem, vec![node])),
         }
     }
     let mut errors = Vec::new();
     for (Problem { code, is_error, text, fix, .. }, nodes) in problems {
         let names = format_names(nodes.iter().map(|node| &node.name)).unwrap_or_default();
-        if *code == Code::GroupStorage {
+        if code == Code::GroupStorage {
             warnings.push(format!(" - WARNING: {text}; {fix}"));
-        } else if *is_error {
+        } else if is_error {
             errors.push(format!("{names}: {text}; {fix}"));
         } else {
             warnings.push(format!(" - WARNING: {names}: {text}; {fix}"));

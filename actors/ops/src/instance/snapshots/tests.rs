@@ -50,7 +50,7 @@ fn names_are_unique_and_the_default_counts_up() {
 fn error_for_an_unsupported_template_lists_the_supported_ones() {
     let message =
         error_message(&with_stopped(DiskTemplate::FakeMirrored), snapshot_op("TAKE", "a"));
-    assert!(message.ends_with("file, sharedfile, plain, drbd, thin, rbd"), "{message}");
+    assert!(message.ends_with("file, sharedfile, plain, drbd, thin, zfs, rbd"), "{message}");
 }
 
 #[test]

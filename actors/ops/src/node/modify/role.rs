@@ -77,12 +77,16 @@ impl ChangeRequest<'_> {
         let has_oob = state.has_power_control(node);
         // Clearing `offline` on a node that is already online changes nothing.
         let comes_back = op.offline == Some(false) && node.offline;
+        // Without a fence agent, only the operator can tell that the lock's holder is off.
+        let frees_san_lock = node.fencing.san_lock.is_held
+            && op.powered == Some(false)
+            && op.offline.unwrap_or(node.offline);
         let text = if has_oob && comes_back && !(node.powered || op.powered == Some(true)) {
             format!(
                 "Node {name} needs to be turned on before its offline status can be reset; if it \
                  is on, add --node-powered yes"
             )
-        } else if !has_oob && op.powered.is_some() {
+        } else if !has_oob && op.powered.is_some() && !frees_san_lock {
             format!(
                 "Unable to change powered state for node {name} as it does not support \
                  out-of-band handling"

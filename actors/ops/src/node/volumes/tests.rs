@@ -77,7 +77,9 @@ fn storage_type_defaults_to_that_of_the_default_disk_template() {
     fixture.change_cluster(|cluster| cluster.enabled_disk_templates.clear());
     let (_, text) = fixture.check_error(op(None, None));
     assert!(
-        text.ends_with("name one of these types: file, sharedfile, lvm-pv, lvm-vg, rados, gluster"),
+        text.ends_with(
+            "name one of these types: file, sharedfile, lvm-pv, lvm-vg, rados, gluster, zfs, san"
+        ),
         "{text}"
     );
 }
