@@ -29,6 +29,20 @@ fn thin() {
 
 #[test]
 #[ignore = "needs the lab"]
+fn san() {
+    run_suite("san", |_| {});
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn zfs() {
+    let [lab] = boot(Hardware::Zfs);
+    lab.create_zfs_pool();
+    lab.run_tests("GANTRY_TEST_VG=tank storage-tests --ignored --test-threads=1 lab::zfs::");
+}
+
+#[test]
+#[ignore = "needs the lab"]
 fn rbd() {
     run_suite("rbd", Machine::start_ceph);
 }

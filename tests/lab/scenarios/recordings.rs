@@ -21,7 +21,24 @@ fn lvm() {
     let [lab] = boot(Hardware::Plain);
     lab.create_volume_group();
     lab.run("lvcreate -q -T -L 64M xenvg/thin");
-    record(&lab, "storage-tests replay::lvm::");
+    record(&lab, "storage-tests replay::lvm::the_life");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn san() {
+    let [lab] = boot(Hardware::Plain);
+    lab.create_volume_group();
+    lab.run("lvcreate -q -L 4M -n other xenvg; vgcreate -q san /dev/vdc");
+    record(&lab, "storage-tests replay::lvm::the_checks_of_a_san");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn zfs() {
+    let [lab] = boot(Hardware::Zfs);
+    lab.create_zfs_pool();
+    record(&lab, "storage-tests replay::zfs::");
 }
 
 #[test]

@@ -45,6 +45,8 @@ pub enum Hardware {
     Ganeti,
     /// Like `Plain`, with the storage of Debian 13: Ceph 18, Gluster 11, RAID, iSCSI and multipath.
     Storage,
+    /// Like `Plain`, with the ZFS of Debian 13.
+    Zfs,
 }
 
 impl Hardware {
@@ -64,6 +66,7 @@ impl Hardware {
             Self::Watchdog => vec![("GANTRY_LAB_WATCHDOG", "1")],
             Self::Ganeti => vec![("GANTRY_LAB_GANETI", "1")],
             Self::Storage => vec![("GANTRY_LAB_STORAGE", "1")],
+            Self::Zfs => vec![("GANTRY_LAB_ZFS", "1")],
         }
     }
 

@@ -33,6 +33,11 @@ impl Machine {
         self.run("dmsetup version; vgcreate -q xenvg /dev/vdb");
     }
 
+    /// Creates the ZFS pool `tank`, which mirrors the two empty disks.
+    pub fn create_zfs_pool(&self) {
+        self.run("modprobe zfs; zpool create -f tank mirror /dev/vdb /dev/vdc");
+    }
+
     /// Makes this machine a client of Ceph, Gluster and the provider `loop`.
     pub fn set_up_shared_storage(&self) {
         self.write("/etc/ceph/ceph.conf", CEPH_CONF);

@@ -2,25 +2,7 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-use super::{VERIFY, Writer, add_writer};
-
-/// The LUN is a file, because LVM would find a second copy of the group on a device.
-const CREATE_LUN: &str = "modprobe -a dm-multipath dm-service-time iscsi_tcp sd_mod
-truncate -s 200M /srv/lun
-tgtd
-until tgtadm --op new --mode target --tid 1 -T iqn.2027-01.example:lun; do :; done
-tgtadm --op new --mode logicalunit --tid 1 --lun 1 -b /srv/lun
-tgtadm --op bind --mode target --tid 1 -I ALL
-echo InitiatorName=iqn.2027-01.example:lab1 >/etc/iscsi/initiatorname.iscsi
-iscsid
-for portal in 192.0.2.1 198.51.100.1; do
-  iscsiadm -m node -T iqn.2027-01.example:lun -p $portal -o new
-done
-iscsiadm -m node --login
-until [ -b /dev/sda -a -b /dev/sdb ]; do udevadm settle; done
-udevadm settle
-multipathd
-multipath /dev/sda";
+use super::{PORTALS, VERIFY, Writer, add_writer, export_lun, log_in};
 
 fn start_writer(lab: &Machine, template: &str) -> Writer {
     form_cluster(std::slice::from_ref(lab), &format!("--enabled-disk-templates {template}"));
@@ -51,12 +33,12 @@ fn a_guest_outlives_a_disk_of_an_array() {
 #[ignore = "needs the lab"]
 fn a_guest_outlives_a_path() {
     let [lab] = boot(Hardware::Storage);
-    lab.run(CREATE_LUN);
-    lab.wait_for("multipath -ll | grep -c 'active ready'", "^2$");
-    lab.run("udevadm settle; vgcreate -q xenvg /dev/mapper/3*");
+    export_lun(&lab);
+    log_in(&lab);
+    lab.run("vgcreate -q xenvg /dev/mapper/3*");
     let mut writer = start_writer(&lab, "plain");
 
-    for portal in ["192.0.2.1", "198.51.100.1"] {
+    for portal in PORTALS {
         lab.run(&format!("iscsiadm -m node -p {portal} --logout"));
         lab.wait_for(VERIFY, "WARNING: .* multipath device .* has only one working path");
         lab.run("gantry instance grow-disk web1 0 8M");

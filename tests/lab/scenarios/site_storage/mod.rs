@@ -1,8 +1,10 @@
-//! Scenarios for Ceph, Gluster and LVM as sites deploy them: with keys, replicas and several paths.
+//! Scenarios for Ceph, Gluster, LVM, ZFS and a SAN as sites deploy them.
 
 mod ceph;
 mod gluster;
 mod lvm;
+mod san;
+mod zfs;
 
 use gantry_lab::{Machine, Output, WriteLog};
 
@@ -15,6 +17,49 @@ fn add_writer(master: &Machine, options: &str) {
         "gantry instance add --no-nics -s 8M --image /srv/slow_writer.img \
          -H kvm:disk_cache=writethrough {options} web1"
     ));
+}
+
+/// The two addresses at which the first machine offers its LUN.
+const PORTALS: [&str; 2] = ["192.0.2.1", "198.51.100.1"];
+
+/// Offers a LUN that is full of old data. It is a file, because LVM would find a second copy of the
+/// group on a device.
+fn export_lun(first: &Machine) {
+    first.run(
+        "head -c 200M /dev/zero | tr '\\0' x >/srv/lun
+         tgtd
+         until tgtadm --op new --mode target --tid 1 -T iqn.2027-01.example:lun; do :; done
+         tgtadm --op new --mode logicalunit --tid 1 --lun 1 -b /srv/lun
+         tgtadm --op bind --mode target --tid 1 -I ALL",
+    );
+}
+
+/// Makes the LUN a multipath device with two paths.
+fn log_in(lab: &Machine) {
+    lab.run("modprobe -a dm-multipath dm-service-time iscsi_tcp sd_mod");
+    lab.run("echo InitiatorName=iqn.2027-01.example:$(hostname) >/etc/iscsi/initiatorname.iscsi");
+    lab.run("iscsid");
+    for portal in PORTALS {
+        lab.run(&format!("iscsiadm -m node -T iqn.2027-01.example:lun -p {portal} -o new"));
+    }
+    lab.run(
+        "iscsiadm -m node --login
+         until [ -b /dev/sda -a -b /dev/sdb ]; do udevadm settle; done
+         udevadm settle; multipathd",
+    );
+    // This fails while a daemon's LVM command has a path open.
+    lab.wait_for("multipath /dev/sda; multipath -ll", "active ready");
+    wait_for_both_paths(lab);
+    lab.run("udevadm settle");
+}
+
+fn wait_for_both_paths(lab: &Machine) {
+    lab.wait_for("multipath -ll | grep -c 'active ready'", "^2$");
+}
+
+/// How many faults a long scenario causes. `ROUNDS` overrides it.
+fn n_rounds() -> usize {
+    std::env::var("ROUNDS").map_or(20, |text| text.parse().expect("ROUNDS is a number"))
 }
 
 /// Follows the writes of `web1`.
@@ -46,8 +91,14 @@ impl Writer {
     #[track_caller]
     fn assert_nothing_is_lost(&mut self, master: &Machine) {
         self.assert_continues(master);
-        let n_boots = self.0.n_boots();
         master.run("gantry instance reboot --shutdown-timeout 0 web1");
+        self.assert_boots(master);
+    }
+
+    /// Waits until the guest has booted once more, and has found all its blocks.
+    #[track_caller]
+    fn assert_boots(&mut self, master: &Machine) {
+        let n_boots = self.0.n_boots();
         let count_boots = || {
             self.read_console(master);
             self.0.n_boots()
