@@ -125,7 +125,8 @@ impl ValueSlot<'_> {
         let is_mentioned =
             |name: &str| name.len() > 2 && message.contains(name.trim_end_matches('s'));
         match key {
-            Some(key) => is_mentioned(key),
+            // A key as short as `vg` could be part of any word, so it has to stand alone.
+            Some(key) => is_mentioned(key) || message.split([' ', ':']).any(|word| word == key),
             None => names.split(|c: char| !c.is_alphanumeric()).any(is_mentioned),
         }
     }
