@@ -55,7 +55,7 @@ impl Dataset {
         })
     }
 
-    /// The name of the volume, and that of the snapshot if this is one.
+    /// Splits `VOLUME@SNAPSHOT` into its two names. The second is `None` for a volume.
     pub(super) fn split(&self) -> (&str, Option<&str>) {
         self.name.split_once('@').map_or((&self.name, None), |(volume, id)| (volume, Some(id)))
     }
