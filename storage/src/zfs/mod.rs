@@ -32,6 +32,10 @@ use crate::error::StorageError;
 
 type StorageFuture<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
+/// How often a volume must be found claimed. A probe claims it for a moment, and so do those of
+/// the health check and of udev's helpers.
+const CLAIM_PROBES: u32 = 10;
+
 /// The volumes in all ZFS pools of a node.
 pub struct ZfsStorage {
     tools: ZfsTools,
@@ -145,6 +149,16 @@ impl ZfsStorage {
     /// Whether the volume is mounted, or is a part of another device. ZFS does not tell whether it
     /// is merely open.
     async fn is_claimed(&self, disk: &ZfsDisk<'_>) -> Result<bool, StorageError> {
+        for _ in 1..CLAIM_PROBES {
+            if !self.probe_claim(disk).await? {
+                return Ok(false);
+            }
+            tokio::time::sleep(tools::RETRY_DELAY).await;
+        }
+        self.probe_claim(disk).await
+    }
+
+    async fn probe_claim(&self, disk: &ZfsDisk<'_>) -> Result<bool, StorageError> {
         let path = device_path(&disk.volume);
         let probe = move || {
             let opened =

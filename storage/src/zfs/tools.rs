@@ -26,7 +26,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// the attempts. udev creates its link after the command has returned, and opens it briefly.
 const ATTEMPTS_MAX: u32 = 150;
 const BUSY_ATTEMPTS_MAX: u32 = 50;
-const RETRY_DELAY: Duration = Duration::from_millis(200);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A volume, or a snapshot of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
