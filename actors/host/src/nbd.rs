@@ -5,10 +5,12 @@
 //! project).
 
 mod client;
+mod writer;
 
 use std::io::{self, ErrorKind, Read, Write};
 
 pub use client::NbdClient;
+pub use writer::NbdWriter;
 
 /// Maximum payload of a request or reply. QEMU never asks for more, and the limit bounds the memory
 /// that a hostile client can make us allocate.
