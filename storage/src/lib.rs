@@ -37,6 +37,7 @@ mod file;
 mod gluster;
 mod image;
 mod lvm;
+pub mod patch;
 mod provider_router;
 mod rbd;
 mod registry;

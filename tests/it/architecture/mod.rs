@@ -26,7 +26,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("gantry-xtask", &[]),
     ("gantry-hv", &["gantry-model", "gantry-host", "gantry-wire"]),
     ("gantry-storage", &["gantry-model", "gantry-host", "gantry-wire"]),
-    ("gantry-backup", &["gantry-model", "gantry-host", "gantry-http"]),
+    ("gantry-backup", &["gantry-wire", "gantry-model", "gantry-host", "gantry-http"]),
     ("gantry-formats", &["gantry-model", "gantry-engine", "gantry-wire"]),
     (
         "gantry-store",
