@@ -183,6 +183,7 @@ fn add_instance_delta(number: usize) -> anyhow::Result<ConfigDelta> {
         nics: Vec::new(),
         admin_state: AdminState::Up,
         run_epoch: RunEpoch(1),
+        async_replica: None,
         former_addresses: Vec::new(),
         grants: Default::default(),
         open_migration: None,

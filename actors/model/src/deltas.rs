@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::async_replica::{AsyncReplica, RecoveryPoint};
 use crate::config::backups::RepositoryChange;
 use crate::config::job_filters::JobFilter;
 use crate::config::machine::{Identity, Machine};
@@ -140,10 +141,12 @@ pub enum ConfigDelta {
     InstanceRemove { instance: InstanceUuid },
     /// A disk that was detached from its instance is kept in the configuration.
     DiskDetach(Box<DetachedDisk>),
-    /// A detached disk goes to an instance. Refused if it is not detached.
+    /// A detached disk goes to an instance, or has been deleted. Refused if it is not detached.
     DiskAttach { disk: DiskUuid },
     /// The record of a disk's replicas is updated. No lock protects this.
     Replicas { disk: DiskUuid, update: crate::config::replicas::ReplicaUpdate },
+    /// An instance's asynchronous replica holds another moment, or none.
+    RecoveryPoint { instance: InstanceUuid, point: Option<RecoveryPoint> },
     /// Tags are added and removed. Adding an existing tag or removing a missing one changes
     /// nothing. Refused if there would be too many.
     Tags { object: TagOwner, add: Vec<String>, remove: Vec<String> },
@@ -250,6 +253,8 @@ pub enum InstanceChange {
     DiskDamage { disks: Vec<DiskUuid>, damage: Option<crate::config::DiskDamage> },
     /// Replaces the list of snapshots.
     Snapshots(Vec<crate::config::Snapshot>),
+    /// Replaces or removes the asynchronous replica. Refused if it is on the primary node.
+    AsyncReplica(Option<Box<AsyncReplica>>),
     /// Replaces the identity of the machine.
     Identity(Identity),
     /// Replaces the settings.
@@ -310,6 +315,7 @@ impl InstanceChange {
             | Self::BeginMigration(_)
             | Self::AbandonMigration { .. }
             | Self::Snapshots(_)
+            | Self::AsyncReplica(_)
             | Self::Identity(_)
             | Self::Settings(_)
             | Self::DiskDamage { .. }

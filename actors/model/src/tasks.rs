@@ -23,10 +23,14 @@ pub enum TaskKind {
     Backup,
     Drill,
     Prune,
+    /// A copy of the backups of one repository to another.
+    Copy,
     /// A verification of all backups in a repository.
     Verify,
     Snapshot,
     SnapshotRemoval,
+    /// A round of an asynchronous replica.
+    Replication,
     /// The watcher starts an instance that is down.
     Restart,
     /// The watcher connects the replicas of an instance.
@@ -54,9 +58,11 @@ impl TaskKind {
             Self::Backup => "backup",
             Self::Drill => "drill",
             Self::Prune => "prune",
+            Self::Copy => "copy",
             Self::Verify => "verify",
             Self::Snapshot => "snapshot",
             Self::SnapshotRemoval => "snapshot_removal",
+            Self::Replication => "replication",
             Self::Restart => "restart",
             Self::Reconnect => "reconnect",
             Self::Repair => "repair",
@@ -118,6 +124,8 @@ pub struct InstanceTask {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RepositoryTasks {
     pub prune: TaskRecord,
+    /// The copies into it.
+    pub copy: TaskRecord,
     /// When a verification last found all backups intact.
     pub last_verified: Option<Timestamp>,
     /// Newest first.

@@ -27,6 +27,9 @@ pub const CATALOG_ROWS_MAX: usize = 10_000;
 /// Maximum size of a disk in a backup. A node needs about 200 MiB of memory per TiB of data.
 pub const DISK_SIZE_MAX: MiB = MiB(16 << 20);
 
+/// Maximum lock period. Nobody can end a lock, so a mistyped number would cost storage for decades.
+pub const LOCK_DAYS_MAX: u32 = 3_660;
+
 /// Name of the secret that holds a repository's encryption key, as 64 hexadecimal digits.
 pub const KEY: &str = "key";
 /// Name of the secret that nodes get instead of [`KEY`].
@@ -89,6 +92,12 @@ pub struct Repository {
     /// All rounds up to this time have finished.
     pub done_until: Timestamp,
     pub drills: DrillPolicy,
+    /// If set, a round copies the backups of this repository instead of making new ones.
+    pub copy_of: Option<RepositoryName>,
+    /// For how many days S3's object lock keeps whatever is removed or replaced; 0 without locks.
+    pub lock_days: u32,
+    /// If set, the repository is a read-only view of its bucket at this time.
+    pub as_of: Option<Timestamp>,
 }
 
 impl Repository {
@@ -108,6 +117,9 @@ impl Repository {
             tag: None,
             done_until: Timestamp::default(),
             drills: DrillPolicy::default(),
+            copy_of: None,
+            lock_days: 0,
+            as_of: None,
         }
     }
 

@@ -146,6 +146,10 @@ pub struct DetachedDisk {
     /// The serial number that the guest saw, which the next one sees too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<super::machine::DeviceLabel>,
+    /// Whether a failover or the removal of a replica has left it, so that `drop-old-disks`
+    /// deletes it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_superseded: bool,
 }
 
 /// An unfinished `grow-disk`. The real size is between `from` and [`Disk::size`].

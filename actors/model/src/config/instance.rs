@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::async_replica::AsyncReplica;
 use crate::config::machine::Machine;
 use crate::config::running::Grants;
 use crate::config::{Address, Disk, DiskTemplate, Nic, Replica, Snapshot, Volume};
@@ -82,6 +83,9 @@ pub struct Instance {
     /// The user snapshots of the disks, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<Snapshot>,
+    /// A copy of local disks on another node, which is updated at intervals.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub async_replica: Option<Box<AsyncReplica>>,
     /// Protection, notes, start order, snapshot schedule and rate limits.
     #[serde(default, skip_serializing_if = "InstanceSettings::is_default")]
     pub settings: InstanceSettings,

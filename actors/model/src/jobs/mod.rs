@@ -43,6 +43,7 @@ impl LogKind {
             | Activity::Dump { .. }
             | Activity::Download => Self::Info,
             Activity::LiveCopy
+            | Activity::Replication
             | Activity::Compare
             | Activity::Migration
             | Activity::Backup

@@ -41,6 +41,8 @@ pub enum Origin {
     BackupSchedule { due: Timestamp },
     /// The snapshot schedule of an instance.
     SnapshotSchedule,
+    /// The interval of an asynchronous replica.
+    Replication,
     /// An automatic repair, and the user who has started its workflow.
     Repair { user: Option<String> },
 }
@@ -79,7 +81,8 @@ impl Origin {
             Self::Fencing { .. }
             | Self::CandidatePool
             | Self::BackupSchedule { .. }
-            | Self::SnapshotSchedule => true,
+            | Self::SnapshotSchedule
+            | Self::Replication => true,
             // The `ganeti-watcher` command submits jobs as the watcher.
             Self::Program
             | Self::User { .. }

@@ -10,7 +10,7 @@ use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::jobs::hook_plan::HookPlan;
 use crate::jobs::locks::{LockMode, LockName};
 use crate::rpc::calls::{
-    CallOutcome, CallWithAnswer, CopyStage, MigrationStage, NodeCall, SnapshotAction,
+    CallOutcome, CallWithAnswer, CopyStage, MigrationStage, NodeCall, ReplicaStage, SnapshotAction,
 };
 use crate::units::Millis;
 
@@ -122,6 +122,9 @@ impl StepAction {
                 if matches!(copy.stage, CopyStage::Run { .. } | CopyStage::Verify { .. }) =>
             {
                 Some((*node, copy.instance))
+            }
+            NodeCall::InstanceReplica(call) if matches!(call.stage, ReplicaStage::Send(_)) => {
+                Some((*node, call.instance))
             }
             NodeCall::InstanceRunOsScript(run)
                 if run.script != crate::config::os::OsScript::Rename =>

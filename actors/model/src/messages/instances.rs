@@ -15,7 +15,7 @@ use crate::opcodes::{DiskRequest, NicRequest};
 use crate::params::{BackendOverrides, BackendParams, HypervisorKind, RawHvParams};
 use crate::query::{InstanceStatus, TableCursor};
 use crate::transitions::TransitionCause;
-use crate::units::Timestamp;
+use crate::units::{Millis, Timestamp};
 
 /// Asks for everything that a reader may know about instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +52,9 @@ pub struct InstanceDetails {
     pub tags: Vec<String>,
     pub primary: NodeInGroup,
     pub secondary: Option<NodeInGroup>,
+    pub replica: Option<ReplicaDetails>,
+    /// Whether `drop-old-disks` would delete something.
+    pub has_old_disks: bool,
     /// Empty if Gantry did not install one.
     pub os: String,
     pub osparams: BTreeMap<String, String>,
@@ -81,6 +84,20 @@ pub struct NodeInGroup {
     pub name: NodeName,
     pub group: GroupName,
     pub group_uuid: GroupUuid,
+}
+
+/// The asynchronous replica of an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReplicaDetails {
+    pub node: NodeName,
+    pub interval: Millis,
+    /// What a failover may lose without consent.
+    pub loss_max: Option<Millis>,
+    /// The moment that it holds; `None` until it is complete.
+    pub as_of: Option<Timestamp>,
+    /// Whether nothing has been written since then.
+    pub is_current: bool,
 }
 
 /// A NIC of an instance.

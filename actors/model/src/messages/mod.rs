@@ -54,7 +54,7 @@ pub use inspect::{
 };
 pub use instances::{
     DiskDetails, GetInstances, GuestEvent, InstanceDetails, InstancePage, LastLocalAction,
-    NicDetails, NodeInGroup, ObservedInstance, os_label,
+    NicDetails, NodeInGroup, ObservedInstance, ReplicaDetails, os_label,
 };
 pub use job_ends::{JOB_ENDS_MAX, QueryJobEnds};
 pub use local::{

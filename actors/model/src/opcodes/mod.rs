@@ -4,6 +4,7 @@
 //! below. The build then fails where logical units are dispatched, and the enumeration test names
 //! the missing command, help and test.
 
+mod async_replica;
 mod backup;
 mod builders;
 mod clone;
@@ -33,6 +34,7 @@ mod tags;
 mod test;
 mod verify;
 
+pub use async_replica::{InstanceDropOldDisks, InstanceReplicate, InstanceSetReplica};
 pub use backup::{BackupExport, BackupPrepare, BackupQuery, BackupRemove, Compression, CreateMode};
 pub use clone::InstanceClone;
 pub use cluster::{
@@ -83,8 +85,8 @@ pub use queries::{
     ClusterQuery, InstanceConsole, InstanceQueryData, Query, QueryFields, TagsGet, TagsSearch,
 };
 pub use repository::{
-    BackupCatalog, BackupCreate, BackupDrill, BackupProtect, BackupPrune, BackupRestoreDisks,
-    BackupVerify, RepositoryQuery, RepositoryRemove, RepositorySet,
+    BackupCatalog, BackupCopy, BackupCreate, BackupDrill, BackupProtect, BackupPrune,
+    BackupRestoreDisks, BackupVerify, RepositoryQuery, RepositoryRemove, RepositorySet,
 };
 pub use request::{
     Dependency, NewJob, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
@@ -414,6 +416,8 @@ opcodes! {
     BackupVerify = "OP_BACKUP_VERIFY", "backup/verify";
     /// Checks that a backup can be restored and boots.
     BackupDrill = "OP_BACKUP_DRILL", "backup/drill";
+    /// Copies backups to another repository.
+    BackupCopy = "OP_BACKUP_COPY", "backup/copy";
     /// Protects a backup from removal.
     BackupProtect = "OP_BACKUP_PROTECT", "backup/protect";
     /// Removes backups.
@@ -450,6 +454,12 @@ opcodes! {
     InstanceRevertSnapshot = "OP_INSTANCE_REVERT_SNAPSHOT", "instance/revert_snapshot";
     /// Removes a snapshot.
     InstanceRemoveSnapshot = "OP_INSTANCE_REMOVE_SNAPSHOT", "instance/remove_snapshot";
+    /// Adds, changes or removes the asynchronous replica of an instance.
+    InstanceSetReplica = "OP_INSTANCE_SET_REPLICA", "async_replica/set";
+    /// Updates that replica.
+    InstanceReplicate = "OP_INSTANCE_REPLICATE", "async_replica/replicate";
+    /// Deletes the disks that a failover to that replica has left.
+    InstanceDropOldDisks = "OP_INSTANCE_DROP_OLD_DISKS", "async_replica/drop_old_disks";
     /// Stops an instance and starts it on another node.
     InstanceFailover = "OP_INSTANCE_FAILOVER", "instance/failover";
     /// Moves a running instance to another node.

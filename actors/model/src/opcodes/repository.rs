@@ -1,7 +1,8 @@
 //! Opcodes on repositories and their backups. Ganeti has none. The restore of an instance is an
 //! import.
 //!
-//! If `repository` is `None`, the opcode uses the cluster's only repository.
+//! If `repository` is `None`, the opcode uses the cluster's only repository, not counting copies
+//! and views.
 
 use super::declare::opcode;
 use crate::config::DiskTemplate;
@@ -45,6 +46,12 @@ opcode! {
         drill_timeout: Option<Seconds>,
         /// The disk template for drills; an empty one means that of the original.
         drill_disk_template: Option<String>,
+        /// The repository whose backups the schedule copies to this one, or `none`.
+        copy_of: Option<String>,
+        /// For how many days S3's object lock keeps what is removed or replaced; 0 for no locks.
+        lock_days: Option<u32>,
+        /// With `place`: adds a read-only view of the bucket at this time, in seconds since 1970.
+        as_of: Option<u64>,
     }
 }
 
@@ -103,6 +110,16 @@ opcode! {
         instance_name: Option<InstanceName>,
         /// Only the backup with this id.
         backup: Option<String>,
+    }
+}
+
+opcode! {
+    /// Copies the backups that a repository lacks, and would keep, from another one.
+    BackupCopy(repository) {
+        /// The repository that gets the copies.
+        repository: RepositoryName,
+        /// The repository to copy from; `None` is the target's `copy_of`.
+        source: Option<RepositoryName>,
     }
 }
 

@@ -42,6 +42,8 @@ pub enum Activity {
     LiveCopy,
     /// Comparing those copies with the originals.
     Compare,
+    /// Comparing disks with their asynchronous replica, and sending the difference.
+    Replication,
     /// Sending the memory of a guest to another node.
     Migration,
     /// Downloading an image.
@@ -132,6 +134,9 @@ impl fmt::Display for Progress {
             ),
             Activity::Dump { disk } => write!(f, "disk/{disk}: {} done", self.format_mebibytes()),
             Activity::LiveCopy => write!(f, "* disk copy progress: {} %", self.format_percent(2)),
+            Activity::Replication => {
+                write!(f, "* replication progress: {} %", self.format_percent(2))
+            }
             Activity::Compare => write!(f, "* comparison progress: {} %", self.format_percent(2)),
             Activity::Migration => {
                 write!(f, "* memory transfer progress: {} %", self.format_percent(2))

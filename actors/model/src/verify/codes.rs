@@ -111,6 +111,7 @@ codes! {
     InstanceDown "EINSTANCEDOWN" Instance Instances;
     InstanceLayout "EINSTANCELAYOUT" Instance Instances;
     InstanceMissingDisk "EINSTANCEMISSINGDISK" Instance Instances;
+    InstanceOldDisk "EINSTANCEOLDDISK" Instance Instances;
     InstanceFaultyDisk "EINSTANCEFAULTYDISK" Instance Instances;
     InstanceWrongNode "EINSTANCEWRONGNODE" Instance Instances;
     InstanceSplitGroups "EINSTANCESPLITGROUPS" Instance Instances;
@@ -120,8 +121,10 @@ codes! {
     InstanceBackup "EINSTANCEBACKUP" Instance Config;
     InstanceDrill "EINSTANCEDRILL" Instance Config;
     InstanceSnapshot "EINSTANCESNAPSHOT" Instance Config;
+    InstanceReplica "EINSTANCEREPLICA" Instance Config;
     InstanceRepair "EINSTANCEREPAIR" Instance Config;
     RepositoryPrune "EREPOSITORYPRUNE" Repository Config;
+    RepositoryCopy "EREPOSITORYCOPY" Repository Config;
     RepositoryDamage "EREPOSITORYDAMAGE" Repository Config;
     ClusterWorkflow "ECLUSTERWORKFLOW" Cluster Config;
     ClusterTask "ECLUSTERTASK" Cluster Config;

@@ -51,6 +51,8 @@ pub struct GuestMove {
     pub target: NodeName,
     pub method: MoveMethod,
     pub copies_disks: bool,
+    /// Whether the target has its asynchronous replica, so that only the latest changes are copied.
+    pub uses_replica: bool,
     /// The soft limit that it violates on the target.
     pub conflict: Option<String>,
 }
@@ -74,7 +76,7 @@ impl Departure {
     /// What happens, in a few words.
     #[must_use]
     pub fn summary(&self) -> String {
-        let GuestMove { method, copies_disks, .. } = match self {
+        let GuestMove { method, copies_disks, uses_replica, .. } = match self {
             Self::Moves(guest_move) => guest_move,
             Self::Stops { .. } => return "stops".to_owned(),
             Self::Stays { .. } => return "stays".to_owned(),
@@ -85,7 +87,11 @@ impl Departure {
             MoveMethod::Start => "moves and starts",
             MoveMethod::Restart { .. } => "moves and restarts",
         };
-        if *copies_disks { format!("{verb}, with its disks") } else { verb.to_owned() }
+        match (uses_replica, copies_disks) {
+            (true, _) => format!("{verb}, on its replica"),
+            (false, true) => format!("{verb}, with its disks"),
+            (false, false) => verb.to_owned(),
+        }
     }
 
     /// The node that it moves to.

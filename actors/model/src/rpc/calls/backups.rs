@@ -57,6 +57,10 @@ pub enum BackupAction {
     Protect { id: BackupId, is_protected: bool },
     /// Removes backups, and frees their space.
     Prune(PruneSelection),
+    /// Copies the backups that the repository lacks from another one.
+    Copy { from: Box<Repository> },
+    /// Extends the object locks, unless that was done recently and it is not forced.
+    Lock { is_forced: bool },
 }
 
 /// A restore during which the guest runs. The guest reads from the backup and writes to overlays,
@@ -171,6 +175,8 @@ impl NodeBackup {
             | BackupAction::ChangeKey(_)
             | BackupAction::Verify { .. }
             | BackupAction::Protect { .. }
+            | BackupAction::Copy { .. }
+            | BackupAction::Lock { .. }
             | BackupAction::Prune(_) => None,
         }
     }

@@ -63,6 +63,9 @@ impl InstanceCopyDisks {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum CopyStage {
+    /// Precedes `Run` for the volumes of an asynchronous replica. Copies only the blocks that have
+    /// changed since its checkpoint.
+    Resync { to: CopyDestination },
     /// Copies until the copies are in sync, and mirrors the guest's writes from then on. Returns
     /// the progress after `report_after`.
     Run {
@@ -100,4 +103,6 @@ pub struct CopyDestination {
     pub address: crate::config::BulkAddress,
     /// The epoch of the incoming guest on that node.
     pub epoch: RunEpoch,
+    /// Set if the copies are an asynchronous replica that holds this checkpoint.
+    pub checkpoint: Option<crate::config::backups::BackupId>,
 }

@@ -6,6 +6,7 @@
 //! states an absolute target (never "one more"), and is identified by its
 //! [`StepId`](crate::jobs::steps::StepId).
 
+mod async_replica;
 mod backups;
 mod clones;
 mod copies;
@@ -24,6 +25,9 @@ mod writers;
 
 use std::time::Duration;
 
+pub use async_replica::{
+    DiskCopyTarget, InstanceReplica, ReplicaAnswer, ReplicaRound, ReplicaStage,
+};
 pub use backups::{
     BackupAction, BackupSource, InstanceAwaitBoot, InstanceMoveChanges, LiveRestore, LiveStage,
     MoveChangesStage, NewBackup, NodeBackup,
@@ -252,6 +256,9 @@ node_calls! {
     InstanceAwaitBoot = "instance.await-boot", Long, |call| Instance(call.instance);
     /// Moves the changed blocks of an instance's disks to its new node.
     InstanceMoveChanges = "instance.move-changes", Urgent, |call| Instance(call.instance);
+    /// Updates or opens an asynchronous replica.
+    InstanceReplica = "instance.replica", Long, |call| Instance(call.instance)
+        => Replica(ReplicaAnswer);
     /// Takes or removes the snapshots that an export reads.
     InstanceCapture = "instance.capture", Long, |call| Instance(call.instance);
     /// Exports or imports a disk.
@@ -385,6 +392,8 @@ pub enum CallAnswer {
     /// A copy or a sync is still running, and has reached this [`Progress::done`]. Repeating the
     /// call as a new step waits for the rest.
     Unfinished(u64),
+    /// The state of an asynchronous replica.
+    Replica(ReplicaAnswer),
     /// The state of a new image.
     Image(ImageAnswer),
     /// The output of the out-of-band helper.

@@ -32,8 +32,10 @@ impl NodeCall {
         }
         if let Self::NodeBackup(call) = self {
             *call.repository = call.repository.redacted();
-            if let BackupAction::ChangeKey(key) = &mut call.action {
-                *key = key.redacted().into();
+            match &mut call.action {
+                BackupAction::ChangeKey(key) => *key = key.redacted().into(),
+                BackupAction::Copy { from } => **from = from.redacted(),
+                _ => {}
             }
         }
     }
@@ -125,6 +127,7 @@ impl NodeCall {
             Self::InstanceDiscard(call) => call.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
             Self::InstanceMoveChanges(call) => call.disks.iter_mut().collect(),
+            Self::InstanceReplica(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunHelper(call) => {
                 let script_disks = call.script.iter_mut().flat_map(|(script, _)| &mut script.disks);

@@ -1,6 +1,8 @@
 //! Which disks a call may change without a guest that tracks its writes.
 
-use super::{BackupAction, DumpDirection, ImageAction, NodeCall, ReplicaChange, SnapshotAction};
+use super::{
+    BackupAction, DumpDirection, ImageAction, NodeCall, ReplicaChange, ReplicaStage, SnapshotAction,
+};
 use crate::config::Volume;
 
 impl NodeCall {
@@ -51,6 +53,10 @@ impl NodeCall {
                 BackupAction::Restore { disk, .. } => vec![disk],
                 BackupAction::Live(live) => live.disks.iter().map(|(_, disk)| disk).collect(),
                 _ => vec![],
+            },
+            Self::InstanceReplica(call) => match call.stage {
+                ReplicaStage::Send(_) => vec![],
+                _ => call.disks.iter().collect(),
             },
             Self::DiskRename(_)
             | Self::DiskAwaitSync(_)

@@ -53,7 +53,13 @@ impl Importer<'_> {
         };
         let node = nodes.first().copied().unwrap_or(self.config.cluster.master_node);
         if let Some(disk) = self.convert_disk(source, node) {
-            let detached = DetachedDisk { disk, owner: unknown_owner(), nodes, serial: None };
+            let detached = DetachedDisk {
+                disk,
+                owner: unknown_owner(),
+                nodes,
+                serial: None,
+                is_superseded: false,
+            };
             self.add(
                 format!("disk {}", source.uuid),
                 vec![ConfigDelta::DiskDetach(Box::new(detached))],

@@ -71,6 +71,7 @@ impl Importer<'_> {
             snapshots: Vec::new(),
             settings: Default::default(),
             nics,
+            async_replica: None,
             former_addresses: Vec::new(),
             admin_state: source.admin_state,
             run_epoch: ADOPTED_EPOCH,
