@@ -19,13 +19,12 @@ use parking_lot::Mutex;
 
 use crate::error::{BackupError, io_error};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};
-use crate::pending::Change;
 use crate::repository::{BackupHeader, Entry, OpenRepository, PruneMarker, StoredDisk, blob_name};
 use crate::sample::{self, Sample};
 use crate::seal::BlobId;
 use crate::source::Source;
 use crate::step_size::StepSize;
-use crate::store::{BufferPool, blob_directories, map_in_parallel};
+use crate::store::{BufferPool, map_in_parallel};
 use crate::{BackupOperation, Progress, format_mib};
 
 /// The most blobs per step. A higher value delays cancellation; a lower one leaves threads
@@ -73,9 +72,7 @@ impl BaseBackup {
         id: BackupId,
         full: bool,
     ) -> Result<Self, BackupError> {
-        let pruning = Some(repository.read_prune_marker()?).filter(|marker| !marker.is_active);
-        let pruning = pruning.ok_or(BackupError::Pruning)?;
-        repository.check_not_pending(Change::Sweep)?;
+        let pruning = repository.begin_adding()?;
         let empty =
             Self { id: None, disks: Vec::new(), pruning, rewrites_blobs: full, warning: None };
         let Some(entry) = repository.list_entries(Some(instance))?.pop() else { return Ok(empty) };
@@ -164,6 +161,12 @@ impl DiskChanges {
             is_joined
         });
         Self { base_disk, ranges }
+    }
+
+    /// The changed byte ranges, sorted and without overlaps.
+    #[must_use]
+    pub fn into_ranges(self) -> Vec<Range<u64>> {
+        self.ranges
     }
 }
 
@@ -429,14 +432,10 @@ impl CreateOperation {
     fn add_disk(&mut self, cutter: Chunker) -> Result<(), BackupError> {
         let (old_map, read_in_full) =
             cutter.increment.map(|increment| (increment.old_map, increment.read_in_full)).unzip();
-        let mut disk =
-            StoredDisk { uuid: cutter.uuid, bytes: cutter.length, map: Vec::new(), read_in_full };
         let map = old_map.unwrap_or_default().patch(&cutter.changed, cutter.new_map);
-        for part in map.encode().chunks(BLOB_BYTES as usize) {
-            let id = self.repository.keys.hash_blob(part);
-            self.header.sent_bytes += self.repository.put(&blob_name(&id), part)?;
-            disk.map.push(id);
-        }
+        let (map, sent_bytes) = self.repository.put_map(&map)?;
+        let disk = StoredDisk { uuid: cutter.uuid, bytes: cutter.length, map, read_in_full };
+        self.header.sent_bytes += sent_bytes;
         self.header.read_bytes += cutter.read_bytes;
         self.header.disks.push(disk);
         Ok(())
@@ -444,24 +443,7 @@ impl CreateOperation {
 
     fn finish(&self) -> Result<String, BackupError> {
         let repository = &self.repository;
-        let name = self.entry.name();
-        for directory in blob_directories() {
-            repository.store.flush(&directory).map_err(io_error("flush", &directory))?;
-        }
-        // The cluster's lock does not stop a prune by another cluster or by an abandoned node.
-        let check_not_pruned = || {
-            if repository.read_prune_marker()? == self.pruning {
-                Ok(())
-            } else {
-                Err(BackupError::Pruning)
-            }
-        };
-        check_not_pruned()?;
-        let written = repository.write_as_pending(Change::Commit, &name, &self.header);
-        if let Err(error) = written.and_then(|()| check_not_pruned()) {
-            repository.store.remove(&name).map_err(io_error("remove", &name))?;
-            return Err(error);
-        }
+        repository.add_backup(&self.entry, &self.header, self.pruning)?;
         if self.rewrites {
             // If the marker cannot be removed, the next backup is also a full backup.
             let _removed = repository.store.remove(&self.entry.instance_damage_marker());

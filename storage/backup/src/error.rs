@@ -84,6 +84,14 @@ pub enum BackupError {
          are good, or remove the damaged ones with `gantry backup forget`"
     , .0.join("\n"))]
     ExpiredKept(Vec<String>),
+    /// A copy has left out backups that are damaged in its source. Contains its summary and one
+    /// line for each.
+    #[error(
+        "some backups are damaged in the source; run `gantry backup verify` there, then make new \
+         ones or forget these\n{}",
+        .0.join("\n")
+    )]
+    NotCopied(Vec<String>),
     /// The target of a restore cannot hold the backup.
     #[error("the backup has {needed} bytes, but the disk only {present}; grow it first")]
     TooSmall {

@@ -11,11 +11,12 @@
 
 #![warn(missing_docs)]
 
+mod copy;
 mod create;
 mod directory;
 mod error;
+mod lock;
 mod map;
-
 mod nbd_server;
 mod pending;
 mod prune;
@@ -32,9 +33,10 @@ mod store;
 mod tests;
 mod verify;
 
+pub use copy::CopyOperation;
 pub use create::{BackupMetadata, BaseBackup, CreateOperation, DiskChanges, DiskSource};
 pub use error::BackupError;
-
+pub use lock::LockOperation;
 pub use nbd_server::BackupNbdServer;
 pub use prune::PruneOperation;
 pub use reader::Reader;

@@ -71,7 +71,7 @@ impl SendDeadline {
 }
 
 #[expect(clippy::disallowed_methods, reason = "S3 requests are signed with this clock")]
-fn read_clock() -> Timestamp {
+pub(crate) fn read_clock() -> Timestamp {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(since_epoch.as_micros() as u64)
 }

@@ -19,18 +19,19 @@ use uuid::Uuid;
 
 use crate::directory::Directory;
 use crate::error::{BackupError, io_error};
-use crate::map::DiskMap;
-use crate::pending::Change;
-use crate::s3::{Credentials, S3};
+use crate::lock::LockPeriod;
+use crate::map::{BLOB_BYTES, DiskMap};
+use crate::pending::{Change, read_clock};
+use crate::s3::{Credentials, EarlierView, S3};
 use crate::seal::{BlobId, Keys};
-use crate::store::{BufferPool, Store, map_in_parallel};
+use crate::store::{BufferPool, Store, blob_directories, map_in_parallel};
 
 type RepositoryResult<T = ()> = Result<T, BackupError>;
 
 /// The version of `docs/repository-format.md`.
 pub const FORMAT_VERSION: u32 = 1;
 
-const KEYRING: &str = "repository";
+pub(crate) const KEYRING: &str = "repository";
 const KEYRING_COPY: &str = "repository-copy";
 const PRUNE_MARKER: &str = "pruning";
 pub(crate) const BACKUPS_DIR: &str = "backups";
@@ -147,7 +148,12 @@ impl OpenRepository {
                     secret_key: secret(SECRET_KEY)?,
                 };
                 let s3 = S3::new(&place, &repository.region, credentials);
-                Box::new(s3.map_err(io_error("use", &repository.place))?)
+                let bucket = s3.map_err(io_error("use", &repository.place))?;
+                match (repository.as_of, repository.lock_days) {
+                    (Some(at), _) => Box::new(EarlierView { bucket, at }),
+                    (None, 0) => Box::new(bucket),
+                    (None, days) => Box::new(bucket.with_lock(LockPeriod::new(days, read_clock()))),
+                }
             }
             Err(error) => return Err(BackupError::Settings(error.to_string())),
         };
@@ -218,6 +224,9 @@ impl OpenRepository {
             opened => return opened.map(|_| false),
         };
         let opened = Self::open_unchecked(repository)?;
+        if let Some(lock) = opened.store.object_lock() {
+            lock.check_enabled().map_err(io_error("create", &location))?;
+        }
         // The marker of a failed attempt would count as other content.
         opened.check_not_pending(Change::Keyring)?;
         if !opened.store.create().map_err(io_error("create", &location))? {
@@ -324,6 +333,49 @@ impl OpenRepository {
             Err(BackupError::Missing(_) | BackupError::Damaged(_)) => Ok(PruneMarker::UNWRITTEN),
             other => other,
         }
+    }
+
+    /// Stores a map, even if the repository has it. Returns its blobs and the bytes sent.
+    pub(crate) fn put_map(&self, map: &DiskMap) -> RepositoryResult<(Vec<BlobId>, u64)> {
+        let mut blobs = Vec::new();
+        let mut sent_bytes = 0;
+        for part in map.encode().chunks(BLOB_BYTES as usize) {
+            let id = self.keys.hash_blob(part);
+            sent_bytes += self.put(&blob_name(&id), part)?;
+            blobs.push(id);
+        }
+        Ok((blobs, sent_bytes))
+    }
+
+    /// Checks that blobs can be added and relied on. Returns the marker for [`Self::add_backup`].
+    pub(crate) fn begin_adding(&self) -> RepositoryResult<PruneMarker> {
+        let pruning = Some(self.read_prune_marker()?).filter(|marker| !marker.is_active);
+        let pruning = pruning.ok_or(BackupError::Pruning)?;
+        self.check_not_pending(Change::Sweep).map(|()| pruning)
+    }
+
+    /// Writes the header of a backup whose blobs are stored, unless a prune has begun meanwhile.
+    pub(crate) fn add_backup(
+        &self,
+        entry: &Entry,
+        header: &BackupHeader,
+        pruning: PruneMarker,
+    ) -> RepositoryResult {
+        let name = entry.name();
+        for directory in blob_directories() {
+            self.store.flush(&directory).map_err(io_error("flush", &directory))?;
+        }
+        // The cluster's lock does not stop a prune by another cluster or by an abandoned node.
+        let check_not_pruned = || {
+            if self.read_prune_marker()? == pruning { Ok(()) } else { Err(BackupError::Pruning) }
+        };
+        check_not_pruned()?;
+        let written = self.write_as_pending(Change::Commit, &name, header);
+        if let Err(error) = written.and_then(|()| check_not_pruned()) {
+            self.store.remove(&name).map_err(io_error("remove", &name))?;
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Marks the repository as being pruned, even if it has no space left. Returns the marker.

@@ -5,9 +5,12 @@
 
 mod client;
 mod error;
+mod locks;
 mod runtime;
+mod signed;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod xml;
 
 use std::collections::HashSet;
@@ -19,16 +22,20 @@ use std::time::Duration;
 use gantry_http::Trust;
 use gantry_http::reqwest::{Client, ClientBuilder, StatusCode};
 use gantry_model::config::backups::S3Location;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ListResult, ObjectStoreExt, PutPayload, RetryConfig};
 
 use self::client::CheckedClient;
 use self::error::S3Error;
+use self::locks::LockedBucket;
 use self::runtime::BackgroundRuntime;
+use self::signed::{Request, SigningClient};
+pub(crate) use self::versions::EarlierView;
 use self::xml::Continuation;
-use crate::store::Store;
+use crate::lock::{LockPeriod, needs_lock};
+use crate::store::{ObjectLock, Store};
 
 /// The timeout for one object. A lower value fails on links slower than 1 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
@@ -69,6 +76,8 @@ pub(crate) struct Credentials<'a> {
 /// A repository in a bucket. Any thread may use or drop it, even one that runs async tasks.
 pub(crate) struct S3 {
     bucket: AmazonS3,
+    signing: Arc<SigningClient>,
+    lock: Option<LockPeriod>,
     /// Empty, or ending with a slash.
     prefix: String,
     /// Shared with the [`CheckedClient`], which sees each attempt.
@@ -101,6 +110,22 @@ impl S3 {
             location.endpoint.to_owned()
         };
         let n_unconfirmed = Arc::new(AtomicU64::new(0));
+        let client = CheckedClient { client, n_unconfirmed: Arc::clone(&n_unconfirmed) };
+        let signing = SigningClient {
+            client: client.clone(),
+            bucket_url: if location.is_virtual_hosted {
+                endpoint.clone()
+            } else {
+                format!("{endpoint}/{}", location.bucket)
+            },
+            region: region.to_owned(),
+            credential: AwsCredential {
+                key_id: credentials.access_key.to_owned(),
+                secret_key: credentials.secret_key.to_owned(),
+                token: None,
+            },
+            retry: retry.clone(),
+        };
         // Unlike `from_env`, `new` ignores the environment. With explicit keys, `object_store` does
         // not ask a metadata service either.
         let bucket = AmazonS3Builder::new()
@@ -112,25 +137,44 @@ impl S3 {
             .with_virtual_hosted_style_request(location.is_virtual_hosted)
             // Otherwise even one object is removed with DeleteObjects, which some servers lack.
             .with_disable_bulk_delete(true)
-            .with_http_connector(CheckedClient {
-                client,
-                n_unconfirmed: Arc::clone(&n_unconfirmed),
-            })
+            .with_http_connector(client)
             .with_retry(retry)
             .build()
             .map_err(S3Error::from)?;
         Ok(Self {
             bucket,
+            signing: Arc::new(signing),
+            lock: None,
             prefix: location.prefix.split_terminator('/').flat_map(|part| [part, "/"]).collect(),
             n_unconfirmed,
             runtime: BackgroundRuntime::start()?,
         })
     }
 
+    /// Locks the objects that are written from now on.
+    pub(crate) fn with_lock(self, period: LockPeriod) -> Self {
+        Self { lock: Some(period), ..self }
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// Empty, or ending with a slash.
+    fn directory_key(&self, directory: &str) -> String {
+        let separator = if directory.is_empty() { "" } else { "/" };
+        format!("{}{directory}{separator}", self.prefix)
+    }
+
+    fn send_signed(&self, request: Request) -> Result<Vec<u8>, S3Error> {
+        let signing = Arc::clone(&self.signing);
+        self.runtime.run(async move { signing.send(request).await }).ok_or(S3Error::Panicked)?
+    }
+
     /// `Path::from` would percent-encode some characters, and so name another object than the one
     /// in a listing.
     fn path(&self, name: &str) -> io::Result<Path> {
-        Path::parse(format!("{}{name}", self.prefix)).map_err(io::Error::other)
+        Path::parse(self.key(name)).map_err(io::Error::other)
     }
 
     /// Blocks until a request has succeeded or its last retry has failed.
@@ -255,6 +299,9 @@ impl Store for S3 {
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        if let Some(period) = self.lock.filter(|_| needs_lock(name)) {
+            return Ok(LockedBucket { bucket: self, period }.put(name, bytes)?);
+        }
         let bucket = self.bucket.clone();
         let path = self.path(name)?;
         let payload = PutPayload::from(bytes.to_vec());
@@ -273,9 +320,7 @@ impl Store for S3 {
     }
 
     fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>> {
-        let separator = if directory.is_empty() { "" } else { "/" };
-        let directory = format!("{}{directory}{separator}", self.prefix);
-        Ok(self.list_names(&directory, prefix, usize::MAX)?)
+        Ok(self.list_names(&self.directory_key(directory), prefix, usize::MAX)?)
     }
 
     /// S3 only acknowledges writes that are durable.
@@ -284,7 +329,11 @@ impl Store for S3 {
     }
 
     fn clean(&self) -> io::Result<()> {
-        Ok(())
+        self.lock.map_or(Ok(()), |period| self.remove_expired_versions(period.start))
+    }
+
+    fn object_lock(&self) -> Option<Box<dyn ObjectLock + '_>> {
+        Some(Box::new(LockedBucket { bucket: self, period: self.lock? }))
     }
 
     fn n_unconfirmed(&self) -> Option<u64> {

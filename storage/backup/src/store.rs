@@ -3,6 +3,7 @@
 use std::io;
 
 use gantry_host::stall::inherit_watchdog;
+use gantry_model::units::Timestamp;
 use parking_lot::Mutex;
 
 /// The maximum size of an object. The header of an instance with the largest disks takes 1 MiB.
@@ -30,7 +31,7 @@ pub(crate) trait Store: Send + Sync {
     /// Makes all changes in a directory durable, including those of other processes.
     fn flush(&self, directory: &str) -> io::Result<()>;
 
-    /// Removes temporary files that interrupted writers have left.
+    /// Removes temporary files that interrupted writers have left, and versions that have expired.
     fn clean(&self) -> io::Result<()>;
 
     /// How many attempts to write or remove an object have ended with an unknown outcome, even if a
@@ -39,6 +40,24 @@ pub(crate) trait Store: Send + Sync {
 
     /// How many requests should be in flight at once.
     fn n_workers(&self) -> usize;
+
+    /// Set if [`Store::put`] locks objects.
+    fn object_lock(&self) -> Option<Box<dyn ObjectLock + '_>> {
+        None
+    }
+}
+
+/// The locks that keep anybody from destroying the current version of an object.
+pub(crate) trait ObjectLock: Sync {
+    /// When new and extended locks end.
+    fn until(&self) -> Timestamp;
+
+    /// Fails unless the server enforces locks. Another one could ignore them, or take the request
+    /// of [`Self::extend`] for new content.
+    fn check_enabled(&self) -> io::Result<()>;
+
+    /// Locks an object until then. Succeeds if it is locked for longer, or is gone.
+    fn extend(&self, name: &str) -> io::Result<()>;
 }
 
 pub(crate) fn blob_directories() -> impl Iterator<Item = String> + Send {

@@ -3,6 +3,7 @@
 //! With `GANTRY_TEST_S3=LOCATION,ACCESS_KEY,SECRET_KEY` they use that bucket instead.
 //! `cargo xtask lab s3` runs them this way against Ceph's gateway.
 
+mod copies;
 mod faults;
 mod untracked_writes;
 
@@ -12,6 +13,9 @@ use std::ops::Range;
 use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{
     ACCESS_KEY, BackupId, KEY, PruneSelection, Repository, Retention, SECRET_KEY,
+};
+use gantry_model::config::description::{
+    DESCRIPTION_VERSION, InstanceDescription, StoredDescription,
 };
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
@@ -90,7 +94,30 @@ impl Fixture {
             id: BackupId(id),
             capture: CaptureMode::Stopped,
         };
-        CreateOperation::new(self.open(), base, metadata, Default::default(), disks).expect("begun")
+        CreateOperation::new(self.open(), base, metadata, self.description(), disks).expect("begun")
+    }
+
+    fn description(&self) -> StoredDescription {
+        let description = InstanceDescription {
+            version: DESCRIPTION_VERSION,
+            name: web1(),
+            uuid: Some(self.instance),
+            tags: Vec::new(),
+            settings: Default::default(),
+            os: String::new(),
+            osparams: Default::default(),
+            osparams_private: Default::default(),
+            hypervisor: None,
+            hvparams: Default::default(),
+            default_hvparams: Default::default(),
+            beparams: Default::default(),
+            disk_template: None,
+            disks: Vec::new(),
+            nics: Vec::new(),
+            identity: None,
+            board: None,
+        };
+        StoredDescription::new(description).expect("valid")
     }
 
     fn back_up(&self, id: u64, disk: &[u8]) {

@@ -29,7 +29,7 @@ pub(super) struct CheckedClient {
 }
 
 impl CheckedClient {
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, S3Error> {
+    pub(super) async fn send(&self, request: HttpRequest) -> Result<HttpResponse, S3Error> {
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
         let is_change = !request.method().is_safe();
         let response = HttpService::call(&self.client, request).await;

@@ -46,6 +46,8 @@ pub(super) enum S3Error {
     UnsupportedKey(String),
     #[error("the answer is not valid ({0}); check that the server is compatible with S3")]
     InvalidResponse(String),
+    #[error("the bucket has no object lock; create one that has, or do without --lock-days")]
+    NoObjectLock,
     #[error("the S3 client panicked; this is a bug in Gantry")]
     Panicked,
 }
@@ -105,6 +107,7 @@ impl S3Error {
             | Self::UnrequestedKey
             | Self::UnsupportedKey(_)
             | Self::InvalidResponse(_)
+            | Self::NoObjectLock
             | Self::Panicked => false,
         }
     }

@@ -1,8 +1,10 @@
 //! Reads the parts of S3's XML documents that `object_store` ignores.
 
+use gantry_model::units::Timestamp;
 use roxmltree::{Document, Node, ParsingOptions};
 
 use super::error::S3Error;
+use super::versions::Version;
 
 /// Limits the memory for a document. A full page of a listing has at most 40,000 nodes.
 const NODES_MAX: u32 = 200_000;
@@ -70,6 +72,56 @@ fn lacks_entries(page: Node<'_, '_>) -> bool {
     child_text(page, "KeyCount").parse::<usize>().is_ok_and(|n_keys| n_keys > n_entries)
 }
 
+/// The texts of some children of the root. Those that are missing are empty.
+pub(super) fn read_fields<const N: usize>(body: &[u8], names: [&str; N]) -> [String; N] {
+    let text = String::from_utf8_lossy(body);
+    let document = parse(&text);
+    let root = document.as_ref().map(Document::root_element);
+    names.map(|name| root.map(|root| child_text(root, name)).unwrap_or_default().to_owned())
+}
+
+pub(super) fn parse_time(text: &str) -> Option<Timestamp> {
+    u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_microsecond()).ok().map(Timestamp)
+}
+
+/// A page of a listing of versions.
+pub(super) struct VersionPage {
+    /// Each with its key.
+    pub(super) versions: Vec<(String, Version)>,
+    /// The key and the version after which the next page begins.
+    pub(super) next: Option<[String; 2]>,
+}
+
+pub(super) fn read_versions(body: &[u8]) -> Result<VersionPage, S3Error> {
+    let text = String::from_utf8_lossy(body);
+    let document = parse(&text).ok_or(S3Error::NotAListing)?;
+    let root = document.root_element();
+    if !root.has_tag_name("ListVersionsResult") {
+        return Err(S3Error::NotAListing);
+    }
+    let mut versions = Vec::new();
+    for entry in root.children() {
+        let is_delete_marker = entry.has_tag_name("DeleteMarker");
+        if is_delete_marker || entry.has_tag_name("Version") {
+            let version = Version {
+                id: child_text(entry, "VersionId").to_owned(),
+                modified: parse_time(child_text(entry, "LastModified"))
+                    .ok_or(S3Error::NotAListing)?,
+                is_latest: child_text(entry, "IsLatest") == "true",
+                is_delete_marker,
+            };
+            versions.push((child_text(entry, "Key").to_owned(), version));
+        }
+    }
+    let markers =
+        ["NextKeyMarker", "NextVersionIdMarker"].map(|name| child_text(root, name).to_owned());
+    match child_text(root, "IsTruncated") {
+        "false" => Ok(VersionPage { versions, next: None }),
+        "true" if !markers[0].is_empty() => Ok(VersionPage { versions, next: Some(markers) }),
+        _ => Err(S3Error::TruncatedListing),
+    }
+}
+
 #[cfg(test)]
 mod fuzz {
     use super::*;
@@ -82,6 +134,7 @@ mod fuzz {
             assert!(code.len() <= CODE_CHARS_MAX);
             assert!(code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
             assert!(read_continuation(&body).is_err());
+            assert!(read_versions(&body).is_err());
         });
     }
 }
