@@ -28,6 +28,9 @@ pub struct DiskCopy<'a> {
     pub id: Uuid,
     /// The destination, which must have exactly the size that the guest sees.
     pub target: CopyTarget<'a>,
+    /// Set if a remote target holds this checkpoint of the running guest. [`LiveCopy::begin`] then
+    /// copies the later changes before it returns, and nothing else.
+    pub since: Option<crate::changes::Checkpoint>,
 }
 
 /// Where a copy is written.

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::resize::virtual_size;
+use super::resync::{Difference, copy_changes, find_difference};
 use crate::contract::live_copy::{CopyTarget, DiskCopy, LiveCopy};
 use crate::contract::migration::{Endpoint, Progress};
 use crate::error::{HvError, io_error};
@@ -40,10 +41,10 @@ type HvFuture<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
 /// How long a job may take to end, including the flush of its target. The guest may be paused
 /// meanwhile, so a higher value means more downtime if the storage hangs.
-const JOB_END_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const JOB_END_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The interval at which jobs are polled. It adds to the time that the guest is paused.
-const POLL_INTERVAL: Duration = Duration::from_millis(3);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// The name under which an NBD socket is passed to QEMU.
 const NBD_FD_NAME: &str = "nbd";
@@ -219,6 +220,7 @@ async fn start_mirror(
     kvm: &KvmHypervisor,
     guest: &AttachedGuest,
     copy: &DiskCopy<'_>,
+    sync: MirrorSyncMode,
 ) -> Result<(), HvError> {
     let from = current_disk_node(&guest.record(), copy.from)?;
     let to = copy_node_name(copy.id);
@@ -237,13 +239,8 @@ async fn start_mirror(
             new >> 20
         )));
     }
-    let mirror = BlockdevMirror {
-        job_id: &to,
-        device: &from,
-        target: &to,
-        sync: MirrorSyncMode::Full,
-        auto_dismiss: false,
-    };
+    let mirror =
+        BlockdevMirror { job_id: &to, device: &from, target: &to, sync, auto_dismiss: false };
     guest.execute_slow(mirror).await
 }
 
@@ -288,8 +285,16 @@ impl KvmHypervisor {
             self.update_record(guest, |record| record.disk_ops.copies = wanted).await?;
         }
         for copy in copies {
-            if query_job(guest, &copy_node_name(copy.id)).await?.is_none() {
-                start_mirror(self, guest, copy).await?;
+            let job = copy_node_name(copy.id);
+            let difference = find_difference(guest, copy).await?;
+            if query_job(guest, &job).await?.is_none() {
+                let is_full = matches!(difference, Difference::Unknown);
+                let sync = if is_full { MirrorSyncMode::Full } else { MirrorSyncMode::None };
+                start_mirror(self, guest, copy, sync).await?;
+            }
+            if let Difference::Since(checkpoint, target) = difference {
+                let disk = current_disk_node(&guest.record(), copy.from)?;
+                copy_changes(guest, &disk, &job, checkpoint, target).await?;
             }
         }
         Ok(())

@@ -5,4 +5,5 @@ pub(crate) mod mirror;
 pub(crate) mod overlays;
 pub(crate) mod quiesce;
 pub(crate) mod resize;
+mod resync;
 pub(crate) mod tracking;

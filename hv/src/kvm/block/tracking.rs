@@ -72,7 +72,7 @@ impl Tracking {
     }
 }
 
-fn bitmap_names<'a>(nodes: &'a [BlockDeviceInfo], node: &str) -> Vec<&'a str> {
+pub(super) fn bitmap_names<'a>(nodes: &'a [BlockDeviceInfo], node: &str) -> Vec<&'a str> {
     let matching = nodes.iter().filter(|info| info.is_named(node));
     let bitmaps = matching.flat_map(|info| &info.dirty_bitmaps);
     bitmaps.filter_map(|bitmap| bitmap.name.as_deref()).collect()
@@ -134,7 +134,7 @@ impl AttachedGuest {
     }
 
     /// Adds a bitmap that starts with the bits of `from`.
-    async fn add_bitmap(
+    pub(super) async fn add_bitmap(
         &self,
         node: &str,
         name: &str,

@@ -22,6 +22,8 @@ commands! {
     "job-cancel": JobCancel<'_>;
     "job-complete": JobComplete<'_>;
     "job-dismiss": JobDismiss<'_>;
+    "job-pause": JobPause<'_>;
+    "job-resume": JobResume<'_>;
     "nbd-server-start": NbdServerStart<'_>;
     "nbd-server-stop": NbdServerStop;
     "query-block": QueryBlock => Vec<BlockInfo>;
@@ -141,6 +143,16 @@ pub(crate) struct JobDismiss<'a> {
 }
 
 #[derive(Serialize)]
+pub(crate) struct JobPause<'a> {
+    pub(crate) id: &'a str,
+}
+
+#[derive(Serialize)]
+pub(crate) struct JobResume<'a> {
+    pub(crate) id: &'a str,
+}
+
+#[derive(Serialize)]
 pub(crate) struct NbdServerStart<'a> {
     pub(crate) addr: SocketAddressLegacy<'a>,
 }
@@ -175,6 +187,8 @@ pub(crate) enum MirrorSyncMode {
     Full,
     /// Copies only the data in the topmost image, not its backing files.
     Top,
+    /// Copies only what the guest writes from now on.
+    None,
 }
 
 #[derive(Serialize)]
@@ -243,6 +257,9 @@ pub(crate) struct JobInfo {
 pub(crate) enum JobStatus {
     /// A mirror has copied everything once, and waits to be completed.
     Ready,
+    /// QEMU calls a paused job that was ready "standby".
+    #[serde(alias = "standby")]
+    Paused,
     Concluded,
     #[serde(other)]
     Other,
