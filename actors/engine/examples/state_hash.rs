@@ -110,6 +110,7 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
         nics: Vec::new(),
         admin_state: AdminState::Up,
         run_epoch: RunEpoch(1),
+        async_replica: None,
         former_addresses: Vec::new(),
         grants: Default::default(),
         open_migration: None,

@@ -22,14 +22,16 @@ const BACKUP_OVERDUE_AFTER: Millis = Millis(12 * 3_600_000);
 const DRILL_OVERDUE_AFTER: Millis = Millis(48 * 3_600_000);
 
 impl ClusterState {
-    /// Returns the problems of scheduled backups, drills, prunes and snapshots.
+    /// Returns the problems of scheduled backups, drills, prunes, snapshots and replicas.
     #[must_use]
     pub fn task_problems(&self, now: Timestamp) -> Vec<TaskProblem<'_>> {
         let mut problems = self.snapshot_schedule_problems(now);
+        problems.extend(self.replica_problems(now));
         for repository in self.repositories.values() {
             if let Some(schedule) = &repository.schedule {
                 problems.extend(self.backup_problems(repository, schedule, now));
                 problems.extend(self.prune_problem(&repository.name, now));
+                problems.extend(self.copy_problem(repository, schedule, now));
             }
             if let Some(schedule) = &repository.drills.schedule {
                 problems.extend(self.drill_problems(repository, schedule, now));
@@ -63,6 +65,24 @@ impl ClusterState {
             }
         }
         problems
+    }
+
+    fn copy_problem<'a>(
+        &'a self,
+        repository: &'a Repository,
+        schedule: &Schedule,
+        now: Timestamp,
+    ) -> Option<TaskProblem<'a>> {
+        repository.copy_of.as_ref()?;
+        let tasks = self.repository_tasks.get(&repository.name);
+        let trouble = match tasks.and_then(|tasks| tasks.copy.failure.as_ref()) {
+            Some(failure) => TaskTrouble::Failed(failure),
+            None => {
+                let due = schedule.next_after(repository.done_until, &repository.time_zone).ok();
+                TaskTrouble::Overdue(due.filter(|due| is_late(*due, BACKUP_OVERDUE_AFTER, now))?)
+            }
+        };
+        Some(TaskProblem { subject: TaskSubject::Copy(&repository.name), trouble })
     }
 
     fn prune_problem<'a>(

@@ -20,8 +20,10 @@ pub enum TaskSubject<'a> {
     Backup(&'a InstanceName, &'a RepositoryName),
     Drill(&'a InstanceName, &'a RepositoryName),
     Prune(&'a RepositoryName),
+    Copy(&'a RepositoryName),
     Snapshot(&'a InstanceName),
     SnapshotRemoval(&'a InstanceName),
+    Replica(&'a InstanceName),
 }
 
 /// What is wrong with a task. The text follows its name, and does not change as time passes.

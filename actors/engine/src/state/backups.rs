@@ -8,6 +8,17 @@ use gantry_model::errors::{Fault, FaultCode};
 use super::ClusterState;
 
 impl ClusterState {
+    /// The repository of an opcode that names none: the only one, or the only one that is neither a
+    /// copy nor a view.
+    #[must_use]
+    pub fn default_repository(&self) -> Option<&Repository> {
+        let mut candidates = self.repositories.values().filter(|repository| {
+            self.repositories.len() == 1
+                || (repository.copy_of.is_none() && repository.as_of.is_none())
+        });
+        candidates.next().filter(|_| candidates.next().is_none()).map(AsRef::as_ref)
+    }
+
     fn erase_unused_secrets(&mut self, old: Option<&Repository>) {
         for name in old.iter().flat_map(|old| old.sealed_secret_names()) {
             if !self

@@ -32,6 +32,7 @@ use std::sync::Arc;
 
 use gantry_model::accounts::Accounts;
 use gantry_model::config::adoption::{Adoption, AdoptionPhase};
+use gantry_model::config::async_replica::RecoveryPoint;
 use gantry_model::config::backups::Repository;
 use gantry_model::config::change_tracking::WriteLog;
 use gantry_model::config::job_filters::JobFilter;
@@ -141,6 +142,9 @@ pub struct ClusterState {
     /// changes while jobs hold the instance.
     #[cfg_attr(feature = "schema", schemars(with = "Map<DiskUuid, ReplicaSet>"))]
     pub replicas: OrdMap<DiskUuid, ReplicaSet>,
+    /// The moment that each asynchronous replica holds.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<InstanceUuid, RecoveryPoint>"))]
+    pub recovery_points: OrdMap<InstanceUuid, Arc<RecoveryPoint>>,
     /// Instances by the MAC addresses of their NICs. This index keeps MAC addresses unique.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, InstanceUuid>"))]
     pub macs: OrdMap<MacAddress, InstanceUuid>,

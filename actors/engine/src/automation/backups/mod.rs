@@ -1,7 +1,8 @@
 //! The scheduled backup rounds of repositories.
 //!
-//! A round backs up each instance once, a few at a time, and then prunes. Only the end of a round
-//! is logged. A new master works out the remainder from the jobs, and at worst repeats a backup.
+//! A round backs up each instance once, a few at a time, or copies another repository. Then it
+//! prunes. Only the end of a round is logged. A new master works out the remainder from the jobs,
+//! and at worst repeats a backup.
 //!
 //! Only the master evaluates schedules. The log contains the resulting times, so applying it needs
 //! no time zone.
@@ -17,7 +18,9 @@ use gantry_model::config::drills::is_drill_copy;
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::Origin;
 use gantry_model::names::{InstanceName, RepositoryName};
-use gantry_model::opcodes::{BackupCreate, BackupPrune, NewJob, OpCode, OpCommon, OpRequest};
+use gantry_model::opcodes::{
+    BackupCopy, BackupCreate, BackupPrune, NewJob, OpCode, OpCommon, OpRequest,
+};
 use gantry_model::reasons::Reason;
 use gantry_model::schedule::ScheduleError;
 use gantry_model::tasks::TaskKind;
@@ -55,6 +58,8 @@ struct Round {
     due: Timestamp,
     /// Instances whose backup job has been seen. A long round may outlive the archival of its jobs.
     submitted: BTreeSet<InstanceName>,
+    /// The same for the job of a copy.
+    has_copied: bool,
 }
 
 /// If the schedule submitted this job, returns its opcode and the due time of its round.
@@ -82,6 +87,7 @@ pub(super) fn is_covered(instance: &Instance, repository: &Repository) -> bool {
     let has_data =
         instance.disks.is_empty() || instance.disk_template.rules().kind != DiskKind::Fake;
     has_data
+        && repository.copy_of.is_none()
         && !is_drill_copy(instance)
         && instance.forthcoming.is_none()
         && repository.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
@@ -125,7 +131,7 @@ impl BackupScheduler {
                     continue;
                 }
             };
-            let new = || Round { due, submitted: BTreeSet::new() };
+            let new = || Round { due, submitted: BTreeSet::new(), has_copied: false };
             let round = self.rounds.entry(name.clone()).or_insert_with(new);
             if round.step(state, repository, &mut effects.jobs) {
                 effects.ends.push(RepositoryChange::RoundEnded(name.clone(), round.due));
@@ -162,6 +168,10 @@ impl Round {
                         );
                     }
                 }
+                Some((OpCode::BackupCopy(op), due)) if op.repository == repository.name => {
+                    self.has_copied |= due == self.due;
+                    n_running += usize::from(state.unfinished.contains(id));
+                }
                 Some((OpCode::BackupPrune(op), due))
                     if op.repository == name && due == self.due =>
                 {
@@ -177,7 +187,9 @@ impl Round {
                 jobs.push(backup_job(instance, repository, self.due));
             }
         }
-        if n_running == 0 {
+        if n_running == 0 && repository.copy_of.is_some() && !self.has_copied {
+            jobs.push(copy_job(repository, self.due));
+        } else if n_running == 0 {
             jobs.push(prune_job(repository, self.due));
         }
         false
@@ -192,6 +204,11 @@ fn backup_job(instance: &Instance, repository: &Repository, due: Timestamp) -> N
         full: false,
         protect: false,
     };
+    scheduled_job(op.into(), repository, due)
+}
+
+fn copy_job(repository: &Repository, due: Timestamp) -> NewJob {
+    let op = BackupCopy { repository: repository.name.clone(), source: None };
     scheduled_job(op.into(), repository, due)
 }
 
@@ -217,6 +234,7 @@ fn retry_jobs(state: &ClusterState, repository: &Repository, now: Timestamp) -> 
                 busy_nodes.extend(instance.map(|instance| instance.primary));
             }
             OpCode::BackupPrune(op) if op.repository.as_ref() == name => return Vec::new(),
+            OpCode::BackupCopy(op) if op.repository == repository.name => return Vec::new(),
             _ => {}
         }
     }
@@ -225,6 +243,11 @@ fn retry_jobs(state: &ClusterState, repository: &Repository, now: Timestamp) -> 
     let failed_prune = tasks.and_then(|tasks| tasks.prune.failure.as_ref());
     if failed_prune.is_some_and(|failure| failure.is_retry_due(now)) {
         return vec![prune_job(repository, repository.done_until)];
+    }
+    let failed_copy = tasks.and_then(|tasks| tasks.copy.failure.as_ref());
+    if repository.copy_of.is_some() && failed_copy.is_some_and(|failure| failure.is_retry_due(now))
+    {
+        return vec![copy_job(repository, repository.done_until)];
     }
     let mut failed = Vec::new();
     for instance in state.instances.values().filter(|instance| is_covered(instance, repository)) {

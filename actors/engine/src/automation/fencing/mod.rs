@@ -337,7 +337,7 @@ impl PollResult<'_> {
             |other: &Node| self.can_host(other.uuid) && !other.drained && other.group == node.group;
         let has_target = self.state.nodes.values().any(|other| can_take(other));
         let failover = |instance: &Instance| {
-            let can_move = instance.secondary.map_or(has_target, |other| self.can_host(other));
+            let can_move = instance.standby_node().map_or(has_target, |other| self.can_host(other));
             can_move.then(|| InstanceFailover {
                 instance_name: instance.name.clone(),
                 shutdown_timeout: SHUTDOWN_TIMEOUT,

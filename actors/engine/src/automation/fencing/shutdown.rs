@@ -23,7 +23,8 @@ impl ClusterState {
         let reason = Reason::new(SHUTDOWN_SOURCE, format!("{} is shutting down", node.name), now);
         let mut jobs = Vec::new();
         for instance in self.instances.values().filter(|instance| instance.primary == node.uuid) {
-            let has_target = match instance.secondary.and_then(|other| self.nodes.get(&other)) {
+            let has_target = match instance.standby_node().and_then(|other| self.nodes.get(&other))
+            {
                 Some(other) => !other.offline && !other.is_unallocatable(),
                 None => instance.disk_template.is_reachable_everywhere(),
             };

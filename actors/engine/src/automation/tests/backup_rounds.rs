@@ -124,3 +124,14 @@ fn an_unknown_time_zone_is_applied_but_reported_once_and_starts_no_round() {
     assert!(matches!(errors[..], [ScheduleError::TimeZone(_)]), "{errors:?}");
     assert!(scheduler.step(&log.state, now).new_errors.is_empty());
 }
+
+#[test]
+fn the_round_of_a_copy_copies_and_prunes_and_backs_nothing_up() {
+    let mut log = cluster("UTC", SPRING);
+    let mut copy = Repository::clone(log.state.repositories.values().next().expect("one"));
+    copy.copy_of = Some("main".parse().expect("a name"));
+    log.apply_config(vec![ConfigDelta::Repository(RepositoryChange::Set(Box::new(copy)))]);
+    assert!(backup_times(&mut log, SPRING..SPRING + DAY).is_empty());
+    let ops: Vec<_> = log.state.jobs.values().map(|job| &job.ops[0].input.op).collect();
+    assert!(matches!(ops[..], [OpCode::BackupCopy(_), OpCode::BackupPrune(_)]), "{ops:?}");
+}

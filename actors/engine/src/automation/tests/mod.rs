@@ -1,5 +1,6 @@
 //! Tests of the master's automatic jobs.
 
+mod async_replicas;
 mod backup_rounds;
 mod fencing;
 mod san_lock;

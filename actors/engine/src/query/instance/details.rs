@@ -6,7 +6,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
     DiskDetails, GetInstances, InstanceDetails, InstancePage, NicDetails, NodeInGroup,
-    ObservedInstance,
+    ObservedInstance, ReplicaDetails,
 };
 use gantry_model::opcodes::DiskRequest;
 use gantry_model::params::RawHvParams;
@@ -83,6 +83,9 @@ pub fn instance_details(
         tags: instance.tags.clone(),
         primary: node_in_group(state, instance.primary)?,
         secondary: instance.secondary.map(|node| node_in_group(state, node)).transpose()?,
+        replica: replica_details(state, instance),
+        has_old_disks: (state.detached.values())
+            .any(|old| old.is_superseded && old.disk.instance == instance.uuid),
         os: instance.os.clone(),
         osparams: instance.osparams.clone(),
         network_port: instance.network_port,
@@ -111,6 +114,17 @@ fn observe(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> Obs
         last_backup: tasks::last_success(state, instance, TaskKind::Backup),
         last_drill: tasks::last_success(state, instance, TaskKind::Drill),
     }
+}
+
+fn replica_details(state: &ClusterState, instance: &Instance) -> Option<ReplicaDetails> {
+    let replica = instance.async_replica.as_ref()?;
+    Some(ReplicaDetails {
+        node: state.nodes.get(&replica.node)?.name.clone(),
+        interval: replica.interval,
+        loss_max: replica.loss_max,
+        as_of: state.recovery_point(instance).map(|point| point.at),
+        is_current: state.is_replica_current(instance),
+    })
 }
 
 fn node_in_group(state: &ClusterState, uuid: NodeUuid) -> Result<NodeInGroup, Fault> {

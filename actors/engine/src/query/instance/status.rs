@@ -279,7 +279,7 @@ fn guest_cell(
 /// `always_failover` is not set.
 fn can_migrate_live(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> bool {
     let template = instance.disk_template;
-    (template.is_reachable_everywhere() || template.is_mirrored())
+    (template.is_reachable_everywhere() || instance.standby_node().is_some())
         && find_observed_blocker(state, live.observed, instance).is_none()
         && !beparams(state, instance).always_failover
 }

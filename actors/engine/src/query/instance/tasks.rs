@@ -6,7 +6,7 @@ use gantry_model::tasks::TaskKind;
 use gantry_model::units::Timestamp;
 use serde_json::json;
 
-use super::super::column::{Column, column, number};
+use super::super::column::{Column, column, number, text};
 use crate::state::ClusterState;
 
 pub(super) const COLUMNS: &[Column<Instance>] = &[
@@ -23,6 +23,22 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         Timestamp,
         "Time of the last successful restore drill",
         |state, _, instance| time_cell(last_success(state, instance, TaskKind::Drill))
+    ),
+    column!(
+        "replica_node",
+        "ReplicaNode",
+        Text,
+        "Node of the asynchronous replica",
+        |state, _, instance| {
+            instance.replica_node().map_or(Cell::Unavailable, |node| text(state.name_of_node(node)))
+        }
+    ),
+    column!(
+        "replica_time",
+        "ReplicaTime",
+        Timestamp,
+        "Time of the data in the asynchronous replica",
+        |state, _, instance| time_cell(state.recovery_point(instance).map(|point| point.at))
     ),
     column!(
         "last_successes",

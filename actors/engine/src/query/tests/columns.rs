@@ -151,6 +151,8 @@ fn columns_of_an_instance() {
         expected[nic_field] = json!([]);
     }
     let more = json!({
+        "replica_node": "(unavail)",
+        "replica_time": "(unavail)",
         "admin_state_source": "admin", "forthcoming": false,
         "disks_active": false, "disk.problems": [null], "disk_health": "ok",
         "snapshots": [], "snapshot.details": [],

@@ -165,6 +165,7 @@ impl ClusterState {
             | ConfigDelta::DiskDetach(_)
             | ConfigDelta::DiskAttach { .. }
             | ConfigDelta::Replicas { .. }
+            | ConfigDelta::RecoveryPoint { .. }
             | ConfigDelta::Tags { .. } => Ok(()),
         }
     }
@@ -173,6 +174,9 @@ impl ClusterState {
 fn check_instance_change(known: &GanetiParameters, change: &InstanceChange) -> Verdict {
     match change {
         InstanceChange::Snapshots(snapshots) => forbid_if(!snapshots.is_empty(), "snapshots"),
+        InstanceChange::AsyncReplica(replica) => {
+            forbid_if(replica.is_some(), "asynchronous replicas")
+        }
         InstanceChange::Settings(settings) => check_settings(settings),
         InstanceChange::Hardware(hardware) => check_hardware(known, hardware),
         InstanceChange::AdminState(_)

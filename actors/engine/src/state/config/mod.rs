@@ -117,6 +117,9 @@ impl ClusterState {
             ConfigDelta::InstanceRemove { instance } => self.remove_instance(*instance),
             ConfigDelta::DiskDetach(detached) => self.detach_disk(detached),
             ConfigDelta::Replicas { disk, update } => self.update_replicas(*disk, update, at),
+            ConfigDelta::RecoveryPoint { instance, point } => {
+                self.set_recovery_point(*instance, point.as_ref())
+            }
             ConfigDelta::DiskAttach { disk } => self.attach_disk(*disk),
             ConfigDelta::Tags { object, add, remove } => self.change_tags(*object, add, remove, at),
             ConfigDelta::InstanceChange { instance, expected, change } => {
@@ -169,9 +172,10 @@ impl ClusterState {
         let Some(node) = self.nodes.get(&uuid) else {
             return refuse(FaultCode::UnknownEntity, format!("node {uuid} does not exist"));
         };
-        if let Some(instance) =
-            self.instances.values().find(|instance| instance.nodes().any(|other| other == uuid))
-        {
+        let uses_node = |instance: &&Arc<Instance>| {
+            instance.nodes().chain(instance.replica_node()).any(|other| other == uuid)
+        };
+        if let Some(instance) = self.instances.values().find(uses_node) {
             let text = format!("instance {} is still on node {}", instance.name, node.name);
             return refuse(FaultCode::WrongState, text);
         }
@@ -381,6 +385,7 @@ impl ClusterState {
             self.instance_names.remove(&instance.name);
             self.guests.remove(&uuid);
             self.instance_tasks.remove(&uuid);
+            self.recovery_points.remove(&uuid);
             self.release_resources(&instance);
         }
         Ok(())
@@ -440,6 +445,7 @@ impl ClusterState {
             }
             InstanceChange::DiskDamage { disks, damage } => mark_damage(instance, disks, *damage),
             InstanceChange::Snapshots(snapshots) => instance.snapshots.clone_from(snapshots),
+            InstanceChange::AsyncReplica(replica) => instance.async_replica.clone_from(replica),
             InstanceChange::Identity(identity) => instance.machine.identity = *identity,
             InstanceChange::Settings(settings) => instance.settings.clone_from(settings),
             InstanceChange::FormerAddresses(former) => instance.former_addresses.clone_from(former),
@@ -493,6 +499,9 @@ impl ClusterState {
                     ..Instance::clone(&current)
                 })
             }
+            InstanceChange::AsyncReplica(Some(replica)) => lookup(self).map_or(Ok(()), |current| {
+                self.check_instance_nodes(current.primary, Some(replica.node))
+            }),
             InstanceChange::Rename { name, .. } => {
                 let Some(current) = lookup(self).filter(|instance| instance.name != *name) else {
                     return Ok(());

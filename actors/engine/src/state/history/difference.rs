@@ -88,9 +88,11 @@ impl ClusterState {
         Ok(details)
     }
 
-    /// Replaces an object ID, or a list of IDs, with the names of the objects.
+    /// Replaces an object ID, a list of IDs, or the `node` of an object with names.
     pub fn replace_ids_with_names(&self, value: &mut Value) {
-        if let Value::Array(items) = value {
+        if let Some(node) = value.get_mut("node") {
+            self.replace_ids_with_names(node);
+        } else if let Value::Array(items) = value {
             for item in items {
                 self.replace_ids_with_names(item);
             }

@@ -13,6 +13,8 @@ use std::collections::BTreeSet;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, JobId, Revision};
 use gantry_model::jobs::JobRecord;
+use gantry_model::jobs::Origin;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::transitions::Transition;
 use gantry_model::units::Timestamp;
 use gantry_wire::{CodecError, hex};
@@ -158,8 +160,11 @@ impl ClusterState {
 
     fn evict_job(&mut self, id: JobId, at: Timestamp, out: &mut Vec<EmittedRecord>) -> bool {
         let Some(job) = self.jobs.remove(&id) else { return false };
-        let event = HistoryEvent::Job { job: Box::new(job.as_ref().clone()), cut: false };
-        self.emit(event, at, out);
+        // Each replica has a round every minute, which would soon be all that the history holds.
+        if *job.origin() != Origin::Replication || job.status() != JobStatus::Success {
+            let event = HistoryEvent::Job { job: Box::new(job.as_ref().clone()), cut: false };
+            self.emit(event, at, out);
+        }
         true
     }
 

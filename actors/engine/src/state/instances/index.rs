@@ -25,6 +25,7 @@ pub struct InstanceIndex {
     addresses: OrdSet<(IpAddr, InstanceUuid)>,
     with_former_addresses: OrdSet<InstanceUuid>,
     with_secondary: OrdSet<InstanceUuid>,
+    with_async_replica: OrdSet<InstanceUuid>,
     with_snapshot_schedule: OrdSet<InstanceUuid>,
     projects: OrdSet<(ProjectName, InstanceUuid)>,
 }
@@ -51,6 +52,12 @@ impl ClusterState {
     pub(crate) fn instances_with_secondary(&self) -> Vec<&Instance> {
         let index = self.current_instance_index();
         self.look_up_instances(index.with_secondary.iter().copied())
+    }
+
+    /// Returns the instances that have an asynchronous replica, ordered by UUID.
+    pub(crate) fn instances_with_async_replica(&self) -> Vec<&Instance> {
+        let index = self.current_instance_index();
+        self.look_up_instances(index.with_async_replica.iter().copied())
     }
 
     /// Returns the instances that have an active snapshot schedule, ordered by UUID.
@@ -110,6 +117,9 @@ impl InstanceIndex {
         if instance.secondary.is_some() {
             self.with_secondary.insert(uuid);
         }
+        if instance.async_replica.is_some() {
+            self.with_async_replica.insert(uuid);
+        }
         if has_active_snapshot_schedule(instance) {
             self.with_snapshot_schedule.insert(uuid);
         }
@@ -124,6 +134,7 @@ impl InstanceIndex {
         }
         self.with_former_addresses.remove(&uuid);
         self.with_secondary.remove(&uuid);
+        self.with_async_replica.remove(&uuid);
         self.with_snapshot_schedule.remove(&uuid);
     }
 }

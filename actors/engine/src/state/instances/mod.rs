@@ -1,5 +1,6 @@
 //! Instances and their disks: indexes, guest state changes, replicas and images.
 
+mod async_replicas;
 pub(super) mod detached;
 pub(super) mod grants;
 pub(super) mod images;

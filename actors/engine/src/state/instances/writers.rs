@@ -9,7 +9,7 @@ use gantry_model::config::{GuestSpec, Instance, Volume};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::messages::{LocalAction, LocalActionKind};
-use gantry_model::rpc::calls::{BackupAction, NewBackup, NodeCall};
+use gantry_model::rpc::calls::{BackupAction, NodeCall, ReplicaStage};
 
 use crate::state::ClusterState;
 
@@ -84,7 +84,12 @@ impl ClusterState {
             NodeCall::DiskActivate(call) => self.deactivate(&call.disk),
             NodeCall::NodeBackup(call) => {
                 if let BackupAction::Create(new) = &call.action {
-                    self.record_backup(new);
+                    self.record_marks(new.disks.iter().map(|(_, disk)| disk), &new.write_marks);
+                }
+            }
+            NodeCall::InstanceReplica(call) => {
+                if let ReplicaStage::Send(round) = &call.stage {
+                    self.record_marks(&call.disks, &round.write_marks);
                 }
             }
             _ => {}
@@ -120,9 +125,13 @@ impl ClusterState {
         self.set_writers(disk, |old| old.filter(|old| *old != DiskWriters::Activated));
     }
 
-    fn record_backup(&mut self, new: &NewBackup) {
-        for (uuid, disk) in &new.disks {
-            if let Some(mark) = new.write_marks.get(uuid) {
+    fn record_marks<'a>(
+        &mut self,
+        disks: impl IntoIterator<Item = &'a Volume>,
+        marks: &BTreeMap<DiskUuid, WriteMark>,
+    ) {
+        for disk in disks {
+            if let Some(mark) = marks.get(&disk.uuid) {
                 self.set_writers(disk, |_| Some(DiskWriters::OnlyGuestSince(mark.since)));
             }
         }

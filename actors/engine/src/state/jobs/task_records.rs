@@ -30,6 +30,7 @@ fn is_automatic(op: &OpRequest) -> bool {
         op.common.origin,
         Origin::BackupSchedule { .. }
             | Origin::SnapshotSchedule
+            | Origin::Replication
             | Origin::Watcher { .. }
             | Origin::Repair { .. }
     )
@@ -44,6 +45,7 @@ fn instance_task_of(request: &OpRequest) -> Option<(&InstanceName, TaskKind)> {
         OpCode::BackupDrill(op) => (&op.instance_name, TaskKind::Drill),
         OpCode::InstanceTakeSnapshot(op) if op.scheduled => (&op.instance_name, TaskKind::Snapshot),
         OpCode::InstanceRemoveSnapshot(op) => (&op.instance_name, TaskKind::SnapshotRemoval),
+        OpCode::InstanceReplicate(op) => (&op.instance_name, TaskKind::Replication),
         OpCode::InstanceStartup(op) if is_watcher => (&op.instance_name, TaskKind::Restart),
         OpCode::InstanceActivateDisks(op) if is_watcher => (&op.instance_name, TaskKind::Reconnect),
         OpCode::InstanceReplaceDisks(op) if is_repair => (&op.instance_name, TaskKind::Repair),
@@ -163,21 +165,23 @@ impl ClusterState {
                 OpCode::BackupPrune(op) => &op.repository,
                 OpCode::BackupVerify(op) => &op.repository,
                 OpCode::BackupRestoreDisks(op) => &op.repository,
+                OpCode::BackupCopy(op) => &Some(op.repository.clone()),
                 _ => {
                     self.record_instance_task(&ended, None);
                     continue;
                 }
             };
-            // Without a name, the opcode has used the only repository.
-            let is_meant = |name: &&RepositoryName| {
-                named.as_ref().map_or(self.repositories.len() == 1, |named| named == *name)
+            let used = match named {
+                Some(name) => self.repositories.get(name).map(AsRef::as_ref),
+                None => self.default_repository(),
             };
-            let Some(repository) = self.repositories.keys().find(is_meant).cloned() else {
-                continue;
-            };
+            let Some(repository) = used.map(|used| used.name.clone()) else { continue };
             match &op.input.op {
                 OpCode::BackupPrune(prune) => self.record_prune(&ended, &repository, prune),
                 OpCode::BackupVerify(verify) => self.record_verify(&ended, &repository, verify),
+                OpCode::BackupCopy(_) => {
+                    ended.update(&mut self.repository_tasks_mut(&repository).copy);
+                }
                 OpCode::BackupRestoreDisks(_) => self.record_damage(&ended, &repository),
                 _ => self.record_instance_task(&ended, Some(repository)),
             }

@@ -207,7 +207,13 @@ impl ClusterState {
             return Some("it is the temporary copy of a restore drill".to_owned());
         }
         let template = instance.disk_template;
-        if !template.is_mirrored() && !template.is_reachable_everywhere() {
+        if let Some(replica) = &instance.async_replica {
+            if replica.loss_max.is_none() {
+                return Some(
+                    "a start on its replica would lose writes; --max-loss allows that".to_owned(),
+                );
+            }
+        } else if !template.is_mirrored() && !template.is_reachable_everywhere() {
             return Some(format!("no other node can access its disks ({template})"));
         }
         // As in Ganeti, N+1 capacity is only reserved for instances with `auto_balance`.

@@ -114,6 +114,7 @@ pub(crate) fn instance(number: u8) -> Instance {
         nics: Vec::new(),
         admin_state: AdminState::Down,
         run_epoch: RunEpoch(0),
+        async_replica: None,
         former_addresses: Vec::new(),
         grants: Default::default(),
         open_migration: None,
