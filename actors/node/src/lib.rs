@@ -9,6 +9,7 @@
 //! needs. The master makes all decisions. Hypervisors and storage backends live in other crates.
 
 mod agent;
+mod async_replica;
 mod backup;
 mod call_output;
 mod calls;

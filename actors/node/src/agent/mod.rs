@@ -171,6 +171,8 @@ impl NodeAgent {
         export::accept_streams(&self.system, &self.env)?;
         image::accept_streams(&self.system, &self.env)?;
         crate::backup::changes::accept_streams(&self.system, &self.env)?;
+        crate::async_replica::accept_streams(&self.system, &self.env)?;
+        crate::migration::replica_mirror::accept_streams(&self.system, &self.env)?;
         self.accept_probes()?;
         if let Some(link) = self.system.link() {
             // A node keeps the same link for as long as it runs, so a second call changes nothing.

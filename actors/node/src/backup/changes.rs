@@ -1,6 +1,7 @@
 //! The [changed blocks](gantry_hv::changes) of disks that no guest uses, and their way to the next
 //! node of an instance.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,9 +12,10 @@ use futures_util::future::BoxFuture;
 use gantry_backup::{BaseBackup, DiskChanges};
 use gantry_hv::changes::{ChangeRecord, ChangeRecords, Changes, Checkpoint, CheckpointRequest};
 use gantry_link::{BulkError, BulkStream};
+use gantry_model::config::change_tracking::WriteMark;
 use gantry_model::config::{BulkAddress, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::ids::{InstanceUuid, NodeUuid};
+use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::rpc::calls::{
     CallOutcome, InstanceMoveChanges, MoveChangesStage, NewBackup, Recovery,
 };
@@ -32,11 +34,27 @@ use crate::transfers::{Grant, StreamWork, Subject};
 /// Limit for one record from another node. A disk of 16 TiB needs up to half of it per checkpoint.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 
-pub(crate) fn checkpoint_request(new: &NewBackup, base: &BaseBackup) -> CheckpointRequest {
-    CheckpointRequest {
-        new: Checkpoint { series: new.series, backup: new.id },
-        base: base.id(),
-        other_series: new.other_series.clone(),
+/// The disks to read at one moment, and the checkpoint that this moment gets.
+pub(crate) struct Capture<'a> {
+    pub(crate) instance: InstanceUuid,
+    pub(crate) disks: &'a [(DiskUuid, Volume)],
+    pub(crate) write_marks: &'a BTreeMap<DiskUuid, WriteMark>,
+    pub(crate) checkpoint: CheckpointRequest,
+}
+
+impl<'a> Capture<'a> {
+    pub(super) fn for_backup(new: &'a NewBackup, base: &BaseBackup) -> Self {
+        let checkpoint = CheckpointRequest {
+            new: Checkpoint { series: new.series, backup: new.id },
+            base: base.id(),
+            other_series: new.other_series.clone(),
+        };
+        Self {
+            instance: new.instance,
+            disks: &new.disks,
+            write_marks: &new.write_marks,
+            checkpoint,
+        }
     }
 }
 
@@ -56,12 +74,11 @@ pub(crate) async fn file_of(env: &NodeEnv, disk: &Volume) -> Result<Option<PathB
 /// if they are known.
 pub(crate) async fn add_checkpoint(
     env: &NodeEnv,
-    new: &NewBackup,
-    base: &BaseBackup,
+    capture: &Capture<'_>,
     disk: &Volume,
 ) -> Result<Option<DiskChanges>, Failure> {
-    let Some(&mark) = new.write_marks.get(&disk.uuid) else { return Ok(None) };
-    let request = checkpoint_request(new, base);
+    let Some(&mark) = capture.write_marks.get(&disk.uuid) else { return Ok(None) };
+    let request = capture.checkpoint.clone();
     let records = ChangeRecords::new(&env.state_dir);
     let file = file_of(env, disk).await?;
     let disk = disk.uuid;

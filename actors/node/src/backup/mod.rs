@@ -14,11 +14,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_backup::{
-    BackupError, BackupOperation, OpenRepository, Progress, PruneOperation, RestoreOperation,
-    VerifyOperation,
+    BackupError, BackupOperation, CopyOperation, LockOperation, OpenRepository, Progress,
+    PruneOperation, RestoreOperation, VerifyOperation,
 };
 use gantry_hv::{DeadlineState, ShutdownDeadline};
-use gantry_model::config::backups::Repository;
+use gantry_model::config::backups::{NODE_KEY, Repository};
 use gantry_model::errors::Fault;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::{
@@ -40,6 +40,9 @@ use crate::disk::io::{Canceled, Failure, open_disk_writable, transfer_fault};
 use crate::env::NodeEnv;
 use crate::services::handle::ActorHandle;
 use crate::services::supervisor::Supervisor;
+
+const OTHER_KEY_WARNING: &str = "The two repositories have different keys. A backup is signed with \
+    its original's key, so a restore from the copy does not trust its parameters";
 
 /// The handles of the calls that use a repository.
 pub(crate) struct Backups {
@@ -145,6 +148,22 @@ async fn begin(
             let repository = open().await?;
             run_repository_io(env, move || repository.set_protection(id, is_protected)).await?;
             return Ok(None);
+        }
+        BackupAction::Copy { from } => {
+            if from.key.reveal(NODE_KEY) != repository.key.reveal(NODE_KEY) {
+                outcome.warnings.push(OTHER_KEY_WARNING.to_owned());
+            }
+            let target = open().await?;
+            let start = move || {
+                CopyOperation::new(OpenRepository::open(&from)?, target, keep, repository.time_zone)
+            };
+            Box::new(run_repository_io(env, start).await?)
+        }
+        BackupAction::Lock { is_forced } => {
+            let repository = open().await?;
+            let start = move || LockOperation::new(repository, is_forced);
+            let Some(extension) = run_repository_io(env, start).await? else { return Ok(None) };
+            Box::new(extension)
         }
         BackupAction::Prune(selection) => {
             let repository = open().await?;

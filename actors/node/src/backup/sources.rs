@@ -13,11 +13,12 @@ use gantry_hv::{
 };
 use gantry_model::config::{CaptureMode, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::ids::ImageUuid;
+use gantry_model::ids::{DiskUuid, ImageUuid, InstanceUuid};
+use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup};
 use gantry_wire::ErrorChain;
 
-use super::changes;
+use super::changes::{self, Capture};
 use super::checkpoints::{self, CheckpointedDisk};
 use crate::backup;
 use crate::disk::attach::detach_all;
@@ -59,15 +60,15 @@ pub(crate) async fn check_scratch(env: &NodeEnv) -> Result<(), Failure> {
 
 /// Quiesces the guest while the fleecing images are opened and the firmware's disks are read. After
 /// a failure, the caller must resume the guest.
-async fn capture(
+async fn open_images(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
-    new: &NewBackup,
+    instance: InstanceUuid,
     request: &FleecingRequest<'_>,
     firmware: Vec<File>,
 ) -> Result<(Freeze, FleecingExports, Vec<Vec<u8>>), Failure> {
-    let frozen = hypervisor.quiescer()?.quiesce(new.instance, QuiesceReason::Snapshot).await?;
-    let images = hypervisor.fleecing()?.open(new.instance, request).await?;
+    let frozen = hypervisor.quiescer()?.quiesce(instance, QuiesceReason::Snapshot).await?;
+    let images = hypervisor.fleecing()?.open(instance, request).await?;
     let read = |file: File| {
         let mut content = Vec::new();
         gantry_host::fs::sparse::drop_cache(&file)?;
@@ -76,24 +77,25 @@ async fn capture(
     let reading =
         run_disk_io(env, move || firmware.into_iter().map(read).collect::<std::io::Result<_>>());
     let contents = reading.await?;
-    hypervisor.quiescer()?.release(new.instance).await?;
+    hypervisor.quiescer()?.release(instance).await?;
     Ok((frozen, images, contents))
 }
 
-async fn open_fleecing_sources(
+/// Opens the disks of a running guest as they are now. [`close_fleecing_sources`] must follow, even
+/// after a failure.
+pub(crate) async fn open_fleecing_sources(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
-    new: &NewBackup,
-
-    base: &BaseBackup,
+    capture: &Capture<'_>,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
+    let Capture { instance, disks, write_marks, ref checkpoint } = *capture;
     // An earlier attempt may have left the guest paused, and stale fleecing images.
-    release_guest(hypervisor, new.instance, &[]).await?;
+    release_guest(hypervisor, instance, &[]).await?;
     let mut fleeced = Vec::new();
     let mut firmware = Vec::new();
     let mut sources = Vec::new();
     let full_source = |uuid, source: Box<dyn Source>| DiskSource { uuid, source, changes: None };
-    for (uuid, disk) in &new.disks {
+    for (uuid, disk) in disks {
         if disk.firmware.is_some() {
             firmware.push((*uuid, open_disk_read_only(env, disk).await?));
         } else if find_hypervisor_using(env, disk, ERROR_CONTEXT)
@@ -101,7 +103,7 @@ async fn open_fleecing_sources(
             .map_err(to_failure)?
             .is_some()
         {
-            let mark = new.write_marks.get(uuid).copied();
+            let mark = write_marks.get(uuid).copied();
             fleeced.push(FleecingDisk {
                 disk: *uuid,
                 mark,
@@ -112,13 +114,13 @@ async fn open_fleecing_sources(
             sources.push(full_source(*uuid, Box::new(open_disk_read_only(env, disk).await?)));
         }
     }
-    let files = scratch_files(env, new.instance.0);
+    let files = scratch_files(env, instance.0);
     let scratch = files.path("scratch");
-    let checkpoint = changes::checkpoint_request(new, base);
     run_disk_io(env, move || files.create("scratch")).await?;
-    let request = FleecingRequest { checkpoint: &checkpoint, scratch: &scratch, disks: &fleeced };
+    let request = FleecingRequest { checkpoint, scratch: &scratch, disks: &fleeced };
     let (ids, firmware): (Vec<_>, _) = firmware.into_iter().unzip();
-    let (frozen, images, contents) = capture(env, hypervisor, new, &request, firmware).await?;
+    let (frozen, images, contents) =
+        open_images(env, hypervisor, instance, &request, firmware).await?;
     sources.extend(
         ids.into_iter().zip(contents).map(|(id, content)| full_source(id, Box::new(content))),
     );
@@ -138,8 +140,19 @@ async fn open_fleecing_sources(
         };
         sources.push(run_disk_io(env, connect).await?);
     }
-    sources.sort_by_key(|source| new.disks.iter().position(|(uuid, _)| *uuid == source.uuid));
+    sources.sort_by_key(|source| disks.iter().position(|(uuid, _)| *uuid == source.uuid));
     Ok((frozen, sources))
+}
+
+/// Closes the fleecing images, and resumes the guest if it is still paused.
+pub(crate) async fn close_fleecing_sources(
+    env: &NodeEnv,
+    kind: HypervisorKind,
+    instance: InstanceUuid,
+) -> Result<(), Failure> {
+    release_guest(&*env.hypervisors.get(kind)?, instance, &[]).await?;
+    let files = scratch_files(env, instance.0);
+    run_disk_io(env, move || files.remove_all()).await
 }
 
 /// Checkpoints the disks of a running guest, atomically if the hypervisor can quiesce the guest.
@@ -181,7 +194,7 @@ async fn open_idle_source(
     env: &NodeEnv,
     new: &NewBackup,
     base: &BaseBackup,
-    uuid: gantry_model::ids::DiskUuid,
+    uuid: DiskUuid,
     disk: &Volume,
     warnings: &mut Vec<String>,
 ) -> Result<DiskSource, Failure> {
@@ -218,6 +231,7 @@ pub(crate) async fn begin(
     };
     warnings.extend(base.warning.clone());
     let mut capture = new.reads.capture_mode();
+    let moment = Capture::for_backup(new, &base);
     let mut sources = Vec::new();
     if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
         let hypervisor = env.hypervisor(kind, ERROR_CONTEXT).map_err(to_failure)?;
@@ -226,7 +240,7 @@ pub(crate) async fn begin(
             BackupSource::Checkpoints(_) => {
                 open_checkpoint_sources(env, &*hypervisor, new, &base, warnings).await?
             }
-            _ => open_fleecing_sources(env, &*hypervisor, new, &base).await?,
+            _ => open_fleecing_sources(env, &*hypervisor, &moment).await?,
         };
         match frozen {
             Freeze::Frozen => capture = CaptureMode::Frozen,
@@ -238,7 +252,7 @@ pub(crate) async fn begin(
     } else {
         for (uuid, disk) in &new.disks {
             let mut source = open_idle_source(env, new, &base, *uuid, disk, warnings).await?;
-            match changes::add_checkpoint(env, new, &base, disk).await {
+            match changes::add_checkpoint(env, &moment, disk).await {
                 Ok(recorded) => source.changes = source.changes.or(recorded),
                 Err(error) => warnings.push(format!(
                     "The changed blocks of disk {} are not kept: {}",
@@ -264,12 +278,8 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
         BackupAction::Create(new) => {
             are_snapshots = new.reads == BackupSource::Snapshots;
             if let BackupSource::Guest(kind) | BackupSource::Checkpoints(kind) = new.reads {
-                let files = scratch_files(env, new.instance.0);
-                let close = async {
-                    release_guest(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
-                    run_disk_io(env, move || files.remove_all()).await
-                };
-                warnings.extend(close.await.err().map(|error| ErrorChain(&*error).to_string()));
+                let closed = close_fleecing_sources(env, kind, new.instance).await;
+                warnings.extend(closed.err().map(|error| ErrorChain(&*error).to_string()));
             }
             for (_, disk) in new.disks.iter().filter(|_| !are_snapshots) {
                 let released = checkpoints::release(env, new, disk, is_done).await;
@@ -282,16 +292,32 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
         _ => Vec::new(),
     };
     let is_running = reads_guest(action);
-    for disk in disks.into_iter().filter(|disk| !(is_running && disk.firmware.is_some())) {
-        if are_snapshots
-            || matches!(find_hypervisor_using(env, disk, ERROR_CONTEXT).await, Ok(None))
-        {
-            if let Ok(storage) = env.storage.get(disk.template()) {
-                // If the disk stays open, detaching it reports the error.
-                let _open = await_closed(&*storage, disk).await;
-            }
-            warnings.extend(detach_all(env, std::slice::from_ref(disk)).await);
+    let opened = disks.into_iter().filter(|disk| !(is_running && disk.firmware.is_some()));
+    if are_snapshots {
+        for snapshot in opened {
+            warnings.extend(detach_when_closed(env, snapshot).await);
+        }
+    } else {
+        warnings.extend(detach_unused(env, opened.collect()).await);
+    }
+    warnings
+}
+
+/// Detaches those of the disks that no guest uses. Returns warnings.
+pub(crate) async fn detach_unused(env: &NodeEnv, disks: Vec<&Volume>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for disk in disks {
+        if matches!(find_hypervisor_using(env, disk, ERROR_CONTEXT).await, Ok(None)) {
+            warnings.extend(detach_when_closed(env, disk).await);
         }
     }
     warnings
+}
+
+async fn detach_when_closed(env: &NodeEnv, disk: &Volume) -> Vec<String> {
+    if let Ok(storage) = env.storage.get(disk.template()) {
+        // If the disk stays open, detaching it reports the error.
+        let _open = await_closed(&*storage, disk).await;
+    }
+    detach_all(env, std::slice::from_ref(disk)).await
 }

@@ -15,8 +15,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepResult;
 use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::{
-    BackupAction, CallOutcome, DumpDirection, ImageAction, NodeCall, Recovery, SnapshotAction,
-    TimeoutClass,
+    BackupAction, CallOutcome, DumpDirection, ImageAction, NodeCall, Recovery, ReplicaStage,
+    SnapshotAction, TimeoutClass,
 };
 
 use super::CallRunner;
@@ -171,6 +171,7 @@ pub(crate) fn endangers_data(call: &NodeCall) -> bool {
         | NodeCall::DiskCopy(_)
         | NodeCall::DiskClone(_)
         | NodeCall::DiskFetch(_) => true,
+        NodeCall::InstanceReplica(call) => !matches!(call.stage, ReplicaStage::Send(_)),
         NodeCall::InstanceSnapshot(call) => matches!(call.action, SnapshotAction::Revert { .. }),
         NodeCall::InstanceDump(call) => matches!(call.direction, DumpDirection::Import { .. }),
         NodeCall::NodeImage(call) => matches!(call.action, ImageAction::Write { .. }),

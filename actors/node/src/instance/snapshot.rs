@@ -98,7 +98,7 @@ async fn take(
                 let is_device = volume.template().features().snapshots_are_volumes;
                 let target =
                     if is_device { CopyTarget::Device(file) } else { CopyTarget::File(file) };
-                copies.push(DiskCopy { from: volume.uuid, id, target });
+                copies.push(DiskCopy { from: volume.uuid, id, target, since: None });
             }
             None => others.push(disk),
         }

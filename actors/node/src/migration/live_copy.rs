@@ -2,12 +2,14 @@
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use gantry_hv::changes::Checkpoint;
 use gantry_hv::{
     CopyTarget, DiskCopy, Endpoint, HvError, Hypervisor, MigrationChannel, QuiesceReason,
 };
 use gantry_link::BulkStream;
+use gantry_model::config::Volume;
+use gantry_model::config::async_replica::CHECKPOINT_SERIES;
 use gantry_model::errors::Fault;
-use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::{
     CallOutcome, CallWithAnswer, CopyDestination, CopyStage, InstanceCopyDisks, Recovery,
 };
@@ -17,6 +19,7 @@ use tokio::net::UnixStream;
 
 use super::incoming::GuestDisk;
 use super::live_verify::Verifier;
+use super::replica_mirror::MirroredDisk;
 use super::tunnel::{Failure, Tunnels, log_failure, run_tunnel};
 use crate::calls::CallHandler;
 use crate::calls::deadline::call_deadline;
@@ -35,14 +38,26 @@ pub(crate) fn receive_disk(handle: &HypervisorHandle, endpoint: Endpoint, stream
     handle.spawn(log_failure(async move { run_tunnel(endpoint.open().await?, stream).await }));
 }
 
-/// Opens connections to the disks on the target node.
-struct Tunnel<'a>(&'a Tunnels, InstanceUuid, &'a CopyDestination);
+/// Opens connections to the copy of a disk on the target node.
+struct Tunnel<'a> {
+    tunnels: &'a Tunnels,
+    copy: &'a Volume,
+    to: &'a CopyDestination,
+}
 
 impl MigrationChannel for Tunnel<'_> {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
-        let Self(tunnels, instance, to) = *self;
-        let guest = IncomingGuest { instance, epoch: to.epoch };
-        let open = async move { tunnels.open::<GuestDisk>(to.node, &to.address, guest).await };
+        let Self { tunnels, copy, to } = *self;
+        let instance = copy.instance;
+        let open = async move {
+            if to.checkpoint.is_some() {
+                let disk = MirroredDisk { instance, disk: copy.uuid };
+                tunnels.open::<MirroredDisk>(to.node, &to.address, disk).await
+            } else {
+                let guest = IncomingGuest { instance, epoch: to.epoch };
+                tunnels.open::<GuestDisk>(to.node, &to.address, guest).await
+            }
+        };
         let to_error =
             |error: Failure| HvError::NotCopied { reason: ErrorChain(&*error).to_string() };
         open.map(move |opened| opened.map_err(to_error)).boxed()
@@ -59,9 +74,15 @@ async fn begin(
     let copies = hypervisor.live_copy().map_err(to_fault)?;
     let mut disk_copies = Vec::new();
     let tunnels = Tunnels::new(env, env.hypervisor_handle(call.hypervisor, COPY_ERROR_CONTEXT)?);
-    let tunnel = to.map(|to| Tunnel(&tunnels, call.instance, to));
-    for (from, copy) in &call.disks {
-        let target = match &tunnel {
+    let tunnel_to = |copy| to.map(|to| Tunnel { tunnels: &tunnels, copy, to });
+    let channels: Vec<_> = call.disks.iter().map(|(_, copy)| tunnel_to(copy)).collect();
+    let since = match &call.stage {
+        CopyStage::Resync { to } => to.checkpoint,
+        _ => None,
+    };
+    let since = since.map(|backup| Checkpoint { series: CHECKPOINT_SERIES, backup });
+    for ((from, copy), channel) in call.disks.iter().zip(&channels) {
+        let target = match channel {
             Some(tunnel) => CopyTarget::Remote(tunnel),
             None => {
                 let device = attach(env, copy, None)
@@ -70,7 +91,7 @@ async fn begin(
                 CopyTarget::Disk(copy, device)
             }
         };
-        disk_copies.push(DiskCopy { from: *from, id: copy.uuid.0, target });
+        disk_copies.push(DiskCopy { from: *from, id: copy.uuid.0, target, since });
     }
     copies.begin(call.instance, &disk_copies).await.map_err(to_fault)
 }
@@ -119,6 +140,7 @@ impl CallHandler for InstanceCopyDisks {
             let to_fault = |error| guest_fault(&error, COPY_ERROR_CONTEXT);
             let hypervisor = &*env.hypervisor(self.hypervisor, COPY_ERROR_CONTEXT)?;
             match &self.stage {
+                CopyStage::Resync { to } => begin(env, hypervisor, self, Some(to)).await?,
                 CopyStage::Run { to, report_after } => {
                     begin(env, hypervisor, self, to.as_ref()).await?;
                     let deadline = call_deadline((*report_after).into());

@@ -7,10 +7,11 @@ pub(crate) mod incoming;
 pub(crate) mod live_copy;
 pub(crate) mod live_verify;
 mod outgoing;
+pub(crate) mod replica_mirror;
 mod replies;
 mod streams;
 pub(crate) mod switchover;
-mod tunnel;
+pub(crate) mod tunnel;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use crate::env::NodeEnv;
-use crate::hypervisor::{HypervisorHandle, IncomingGuest};
+use crate::hypervisor::HypervisorHandle;
 use crate::streams::connect;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
@@ -91,13 +91,13 @@ impl Tunnels {
     }
 
     /// Opens a tunnel to the node that has accepted a guest, and returns the hypervisor's end.
-    pub(crate) async fn open<Kind: BulkKind<Header = IncomingGuest>>(
+    pub(crate) async fn open<Kind: BulkKind>(
         &self,
         node: NodeUuid,
         address: &BulkAddress,
-        guest: IncomingGuest,
+        header: Kind::Header,
     ) -> Result<UnixStream, Failure> {
-        let stream = connect::<Kind>(self.link.as_ref(), node, address, &guest).await?;
+        let stream = connect::<Kind>(self.link.as_ref(), node, address, &header).await?;
         let (ours, theirs) = UnixStream::pair()?;
         // A tokio socket is tied to the thread that registered it, so register it again in the
         // task.

@@ -12,7 +12,9 @@ use gantry_model::ids::{DiskUuid, ImageUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::params::PrivateParams;
 use gantry_runtime::BulkKind;
+use gantry_storage::patch::{ReplicaDisks, UndoableDisks};
 use gantry_wire::Access;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Identifies the dump that a bulk stream carries.
@@ -40,6 +42,8 @@ pub(crate) enum Subject {
     CrossCluster(InstanceUuid),
     /// The changed blocks of an instance that has left this node.
     Changes(InstanceUuid),
+    /// The asynchronous replica of an instance.
+    Replica(InstanceUuid),
     /// Every node may read an image, so it needs no grant.
     Image(ImageUuid),
 }
@@ -52,6 +56,7 @@ impl Subject {
             Self::Dumps(instance) => format!("dump-{instance}"),
             Self::CrossCluster(instance) => format!("move-{instance}"),
             Self::Changes(instance) => format!("changes-{instance}"),
+            Self::Replica(instance) => format!("replica-{instance}"),
             Self::Image(image) => format!("image-{image}"),
         }
     }
@@ -65,6 +70,10 @@ pub(crate) enum Grant {
     Dumps { instance: InstanceUuid, to: NodeUuid, access: DumpAccess },
     /// The node `to` may read these encoded change records, one for each disk.
     Changes { instance: InstanceUuid, to: NodeUuid, records: Vec<Bytes> },
+    /// The node `from` may send a round to the replica of an instance.
+    Round { instance: InstanceUuid, from: NodeUuid, round: Arc<IncomingRound> },
+    /// The node `from` may mirror a guest's writes to that replica.
+    Mirror { instance: InstanceUuid, from: NodeUuid, disks: Arc<Mutex<UndoableDisks>> },
     /// Anyone who knows the secret may read an instance.
     CrossCluster(Arc<CrossClusterOffer>),
 }
@@ -75,9 +84,21 @@ impl Grant {
             Self::Disk { disk, .. } => Subject::Disk(*disk),
             Self::Dumps { instance, .. } => Subject::Dumps(*instance),
             Self::Changes { instance, .. } => Subject::Changes(*instance),
+            Self::Round { instance, .. } | Self::Mirror { instance, .. } => {
+                Subject::Replica(*instance)
+            }
             Self::CrossCluster(offer) => Subject::CrossCluster(offer.instance),
         }
     }
+}
+
+/// Where the patches of a round go.
+pub(crate) struct IncomingRound {
+    pub(crate) disks: ReplicaDisks,
+    /// The volumes that must not change yet.
+    pub(crate) logged: Vec<DiskUuid>,
+    /// The file for their patches.
+    pub(crate) redo_log: PathBuf,
 }
 
 /// The export that a node may use, and how.
@@ -120,6 +141,8 @@ pub(crate) enum NotGranted {
     Secret,
     #[error("no changed blocks are offered to that node; the daemon may have restarted")]
     Changes,
+    #[error("the node of the replica does not expect its data; its daemon may have restarted")]
+    Replica,
 }
 
 /// The grants that are in effect.
@@ -160,6 +183,32 @@ impl Grants {
         match self.0.get(&Subject::Changes(instance)) {
             Some(Grant::Changes { to, records, .. }) if *to == peer => Ok(records),
             _ => Err(NotGranted::Changes),
+        }
+    }
+
+    /// The round that `peer` may send.
+    pub(crate) fn round(
+        &self,
+        peer: NodeUuid,
+        instance: InstanceUuid,
+    ) -> Result<Arc<IncomingRound>, NotGranted> {
+        match self.0.get(&Subject::Replica(instance)) {
+            Some(Grant::Round { from, round, .. }) if *from == peer => Ok(Arc::clone(round)),
+            _ => Err(NotGranted::Replica),
+        }
+    }
+
+    /// The volumes that `peer` may mirror to. `None` is this node.
+    pub(crate) fn mirrored_disks(
+        &self,
+        peer: Option<NodeUuid>,
+        instance: InstanceUuid,
+    ) -> Result<Arc<Mutex<UndoableDisks>>, NotGranted> {
+        match self.0.get(&Subject::Replica(instance)) {
+            Some(Grant::Mirror { from, disks, .. }) if peer.is_none_or(|peer| peer == *from) => {
+                Ok(Arc::clone(disks))
+            }
+            _ => Err(NotGranted::Replica),
         }
     }
 

@@ -17,7 +17,9 @@ use gantry_wire::ActorPath;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-pub(crate) use self::grants::{CrossClusterOffer, DumpAccess, DumpFile, Grant, Subject};
+pub(crate) use self::grants::{
+    CrossClusterOffer, DumpAccess, DumpFile, Grant, IncomingRound, Subject,
+};
 use self::grants::{Grants, NotGranted};
 use crate::services::handle::{ActorError, ActorHandle, unused_child_path};
 use crate::services::task::{Task, spawn_task};

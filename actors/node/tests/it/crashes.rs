@@ -131,6 +131,7 @@ async fn prepare(fixture: &Fixture, call: &NodeCall) {
         }
         NodeCall::DiskCreate(_)
         | NodeCall::InstanceMoveChanges(_)
+        | NodeCall::InstanceReplica(_)
         | NodeCall::InstanceCopyDisks(_)
         | NodeCall::InstanceAccept(_)
         | NodeCall::InstanceStart(_)
@@ -223,6 +224,7 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
         // The fake hypervisor copies nothing. The process tests cover this with real daemons.
         NodeCall::NodeDelay(_)
         | NodeCall::InstanceCopyDisks(_)
+        | NodeCall::InstanceReplica(_)
         | NodeCall::InstanceMoveChanges(_) => {}
         // Fake guests have no packets. The lab scenario `firewall` covers the effect.
         NodeCall::NodeFirewall(_) => {}
@@ -419,6 +421,7 @@ crash_tests! {
     instance_run_helper = "instance.run-helper";
     instance_await_boot = "instance.await-boot";
     instance_move_changes = "instance.move-changes";
+    instance_replica = "instance.replica";
     instance_capture = "instance.capture";
     instance_dump = "instance.dump";
     node_export = "node.export";

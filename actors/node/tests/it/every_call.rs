@@ -9,7 +9,9 @@ use gantry_model::ids::RunEpoch;
 use gantry_model::oob::OobAction;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::*;
-use gantry_model::rpc::calls::{InstanceMoveChanges, MoveChangesStage};
+use gantry_model::rpc::calls::{
+    InstanceMoveChanges, InstanceReplica, MoveChangesStage, ReplicaStage,
+};
 use gantry_model::units::{MiB, Millis, Timestamp};
 use gantry_storage::conformance::new_disk;
 use uuid::Uuid;
@@ -137,6 +139,8 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
             stage: MoveChangesStage::Offer { to: NODE },
         }
         .into(),
+        InstanceReplica { instance: WEB1, disks: Vec::new(), stage: ReplicaStage::Recover(None) }
+            .into(),
         capture().into(),
         dump(fixture).into(),
         begin_export().into(),

@@ -258,6 +258,7 @@ impl CallActor for InstanceActor {
             message.call,
             NodeCall::InstanceStop(_)
                 | NodeCall::InstanceCopyDisks(_)
+                | NodeCall::InstanceReplica(_)
                 | NodeCall::InstanceSnapshot(_)
                 | NodeCall::InstanceRunOsScript(_)
                 | NodeCall::InstanceRunHelper(_)
