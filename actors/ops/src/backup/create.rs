@@ -2,6 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::async_replica::CHECKPOINT_SERIES;
 use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
 use gantry_model::config::description::StoredDescription;
 use gantry_model::config::{Instance, Node, Volume};
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::export::{check_readable, describe_stale_replicas, snapshot_pairs};
-use crate::repository::{RepositoryTask, find, locks_with_instance};
+use crate::repository::{RepositoryTask, find_writable, lock_task, locks_with_instance};
 use crate::steps::description::describe_with_defaults;
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
@@ -32,6 +33,7 @@ pub struct Plan {
     source: BackupSource,
     task: RepositoryTask,
     protection: Option<RepositoryTask>,
+    lock: Option<RepositoryTask>,
 }
 
 /// Chooses how to read the disks of a running guest, and returns the volumes to read.
@@ -71,6 +73,11 @@ fn series_id(repository: &RepositoryName) -> u32 {
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }
 
+/// The series of the checkpoints of all repositories.
+pub(crate) fn repository_series(state: &ClusterState) -> impl Iterator<Item = u32> {
+    state.repositories.keys().map(series_id)
+}
+
 impl LogicalUnit for BackupCreate {
     type Plan = Plan;
     const UPDATES_CONFIG: bool = false;
@@ -87,7 +94,7 @@ impl LogicalUnit for BackupCreate {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let repository = find(state, self.repository.as_ref())?;
+        let repository = find_writable(state, self.repository.as_ref())?;
         let instance = guest::find(state, &self.instance_name)?.as_ref();
         let node = guest::primary(state, instance)?;
         let id = BackupId(facts.now.0);
@@ -117,7 +124,8 @@ impl LogicalUnit for BackupCreate {
                 && instance.disk_template.features().network_replication,
             full: self.full,
             series: series_id(&repository.name),
-            other_series: (state.repositories.keys().map(series_id))
+            other_series: repository_series(state)
+                .chain(instance.replica_node().map(|_| CHECKPOINT_SERIES))
                 .filter(|other| *other != series_id(&repository.name))
                 .collect(),
             write_marks: match source {
@@ -139,11 +147,18 @@ impl LogicalUnit for BackupCreate {
         );
         let protect = || super::protect::protection_task(facts, node.uuid, repository, id, true);
         let protection = self.protect.then(protect);
-        Ok(Plan { id, instance: instance.clone(), source, task, protection })
+        Ok(Plan {
+            id,
+            instance: instance.clone(),
+            source,
+            task,
+            protection,
+            lock: lock_task(facts, node.uuid, repository, false),
+        })
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let Plan { instance, source, task, protection, .. } = plan;
+        let Plan { instance, source, task, protection, lock, .. } = plan;
         let capture = |take| {
             let hypervisor = instance.hypervisor();
             let disks = snapshot_pairs(instance).unwrap_or_default();
@@ -161,7 +176,7 @@ impl LogicalUnit for BackupCreate {
                 [vec![take], task.steps(done), vec![remove]].concat()
             }
         };
-        steps.extend(protection.iter().flat_map(|protection| protection.steps(done)));
+        steps.extend(protection.iter().chain(lock).flat_map(|task| task.steps(done)));
         steps
     }
 

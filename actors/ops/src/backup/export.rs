@@ -219,7 +219,7 @@ fn check_replaceable(
 }
 
 /// Checks that the disks hold data and that no operation on them is unfinished.
-pub(super) fn check_readable(instance: &Instance) -> Result<(), Fault> {
+pub(crate) fn check_readable(instance: &Instance) -> Result<(), Fault> {
     check_writable(instance).and(check_intact(instance))
 }
 

@@ -1,7 +1,8 @@
 //! The opcodes for exports and backups.
 
 mod catalog;
-mod create;
+mod copy;
+pub(crate) mod create;
 pub(crate) mod export;
 mod list;
 mod prepare;

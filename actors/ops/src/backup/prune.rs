@@ -12,7 +12,7 @@ use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 
 use crate::repository::{
-    RepositoryTask, backup_not_found, find, no_backup_of_instance, parse_backup_id,
+    RepositoryTask, backup_not_found, find, find_writable, no_backup_of_instance, parse_backup_id,
 };
 use crate::steps::guest;
 use crate::{LogicalUnit, format_names, master, one_stage, require_answer, wrong_input};
@@ -55,7 +55,7 @@ impl LogicalUnit for BackupPrune {
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let name = &find(state, self.repository.as_ref())?.name;
+        let name = &find_writable(state, self.repository.as_ref())?.name;
         Ok(one_stage([(LockName::repository(name), LockMode::Exclusive)]))
     }
 

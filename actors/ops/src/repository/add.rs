@@ -21,7 +21,7 @@ use gantry_model::schedule::{Schedule, TimeZoneName};
 use gantry_model::tags::check_tag;
 use serde::{Deserialize, Serialize};
 
-use super::{RepositoryTask, drill_policy, find};
+use super::{RepositoryTask, drill_policy, find, lock_task, protection};
 use crate::instance::create::check_enabled;
 use crate::steps::guest;
 use crate::{LogicalUnit, master, one_stage, wrong_input};
@@ -35,6 +35,8 @@ pub struct Plan {
     with_pending_key: Option<Repository>,
     /// Present if the key, the region or the credentials are set.
     task: Option<RepositoryTask>,
+    /// Present if a lock period is set.
+    lock: Option<RepositoryTask>,
     new: Repository,
     /// Lines for the job log.
     coverage: Vec<String>,
@@ -129,7 +131,13 @@ fn store_step(what: &str, repository: &Repository) -> Step {
 
 fn describe_coverage(state: &ClusterState, repository: &Repository) -> Vec<String> {
     let mut lines = Vec::new();
-    if repository.schedule.is_some() {
+    if let Some(source) = &repository.copy_of {
+        lines.push(match repository.schedule {
+            Some(_) => format!(" - INFO: The schedule copies the backups of repository {source}"),
+            None => " - WARNING: Without --schedule, only `gantry backup copy` copies backups"
+                .to_owned(),
+        });
+    } else if repository.schedule.is_some() {
         lines.push(format!(
             " - INFO: The schedule covers {} instance(s)",
             state.count_covered(repository)
@@ -148,6 +156,7 @@ impl LogicalUnit for RepositorySet {
         self.schedule.as_deref().map(parse_schedule).transpose()?;
         self.time_zone.as_deref().map(parse_time_zone).transpose()?;
         check_secret_values(&self.secrets)?;
+        protection::check_arguments(self)?;
         drill_policy::with_changes(Default::default(), self)?;
         let is_region = |region: &String| {
             (1..64).contains(&region.len())
@@ -169,7 +178,9 @@ impl LogicalUnit for RepositorySet {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         let is_same = |existing: &&std::sync::Arc<Repository>| {
             let location = self.place.as_deref().map(|location| location.trim_end_matches('/'));
-            existing.name == self.name || Some(existing.place.trim_end_matches('/')) == location
+            let is_view = existing.as_of.is_some() || self.as_of.is_some();
+            existing.name == self.name
+                || (!is_view && Some(existing.place.trim_end_matches('/')) == location)
         };
         let mut new = match (&self.place, state.repositories.values().find(is_same)) {
             (Some(_), Some(other)) => {
@@ -216,10 +227,14 @@ impl LogicalUnit for RepositorySet {
         {
             check_enabled(template, guest::cluster(state)?)?;
         }
-        let coverage = describe_coverage(state, &new);
+        protection::apply(self, state, facts.now, &mut new)?;
+        let mut coverage = describe_coverage(state, &new);
+        coverage.extend(protection::warnings(self, &new, facts.now));
         let node = master(state)?.uuid;
         let task_id = guest::derive_uuid(facts, "work", 0);
+        let lock = lock_task(facts, node, &new, true).filter(|_| self.lock_days.is_some());
         if has_key && self.place.is_none() {
+            super::find_writable(state, Some(&self.name))?;
             let name = "change the key".to_owned();
             let message = format!("Changing the key of {}", new.place);
             let with_pending_key = Some(add_pending_key(&old, &new.key)?);
@@ -227,7 +242,7 @@ impl LogicalUnit for RepositorySet {
             let action = BackupAction::ChangeKey(new.key.clone());
             let task = RepositoryTask::new(node, task_id, &with_old_keys, action, name, message);
             new.pending_keys.clear();
-            return Ok(Plan { with_pending_key, task: Some(task), new, coverage });
+            return Ok(Plan { with_pending_key, task: Some(task), lock, new, coverage });
         }
         let name = "open the repository".to_owned();
         let message = format!("Opening {}", new.place);
@@ -235,7 +250,7 @@ impl LogicalUnit for RepositorySet {
         let task = access_changes.then(|| {
             RepositoryTask::new(node, task_id, &new, BackupAction::Prepare, name, message)
         });
-        Ok(Plan { with_pending_key: None, task, new, coverage })
+        Ok(Plan { with_pending_key: None, task, lock, new, coverage })
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
@@ -243,7 +258,7 @@ impl LogicalUnit for RepositorySet {
         if let Some(repository) = &plan.with_pending_key {
             steps.push(store_step("pending key", repository));
         }
-        if let Some(task) = &plan.task {
+        for task in plan.task.iter().chain(&plan.lock) {
             steps.extend(task.steps(done));
         }
         steps.push(

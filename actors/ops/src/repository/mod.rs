@@ -6,6 +6,7 @@
 mod add;
 pub(crate) mod drill_policy;
 mod list;
+mod protection;
 mod remove;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::{InstanceName, ProjectName, RepositoryName};
 use gantry_model::rpc::calls::{BackupAction, NodeBackup, NodeCall};
+use gantry_model::rpc::facts::Facts;
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -29,14 +31,14 @@ use super::{format_names, one_stage, wrong_input};
 use crate::steps::guest;
 use crate::steps::progress::next_report_delay;
 
-/// Looks up a repository by name. Without a name, the cluster must have exactly one.
+/// Looks up a repository by name. Without a name, the cluster must have a default one.
 pub(super) fn find<'a>(
     state: &'a ClusterState,
     name: Option<&RepositoryName>,
 ) -> Result<&'a Repository, Fault> {
     let repositories = &state.repositories;
-    let only = || repositories.values().next().filter(|_| repositories.len() == 1);
-    if let Some(found) = name.map_or_else(only, |name| repositories.get(name)) {
+    let by_name = |name| repositories.get(name).map(AsRef::as_ref);
+    if let Some(found) = name.map_or_else(|| state.default_repository(), by_name) {
         return Ok(found);
     }
     let text = match (name, format_names(repositories.keys())) {
@@ -45,6 +47,35 @@ pub(super) fn find<'a>(
         (None, Some(known)) => format!("choose one of the repositories with --repository: {known}"),
     };
     Err(Fault::new(FaultCode::UnknownEntity, text))
+}
+
+/// Like [`find`], but refuses a view of an earlier time.
+pub(super) fn find_writable<'a>(
+    state: &'a ClusterState,
+    name: Option<&RepositoryName>,
+) -> Result<&'a Repository, Fault> {
+    let repository = find(state, name)?;
+    let Some(at) = repository.as_of else { return Ok(repository) };
+    Err(wrong_input(format!(
+        "repository {} is a read-only view as of {}",
+        repository.name,
+        at.to_utc_text()
+    )))
+}
+
+/// The task that extends the object locks of a repository, if it has any.
+pub(super) fn lock_task(
+    facts: &Facts,
+    node: NodeUuid,
+    repository: &Repository,
+    is_forced: bool,
+) -> Option<RepositoryTask> {
+    let task_id = guest::derive_uuid(facts, "object lock", 0);
+    let action = BackupAction::Lock { is_forced };
+    let name = "extend the object locks".to_owned();
+    let message = format!("Checking the object locks of repository {}", repository.name);
+    (repository.lock_days > 0)
+        .then(|| RepositoryTask::new(node, task_id, repository, action, name, message))
 }
 
 /// Describes each schedule of the repository that does nothing, because of the tag that it names.

@@ -21,6 +21,14 @@ impl LogicalUnit for RepositoryRemove {
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<String, Fault> {
+        let mut all = state.repositories.values();
+        if let Some(copy) = all.find(|other| other.copy_of.as_ref() == Some(&self.name)) {
+            return Err(crate::wrong_state(format!(
+                "repository {0} is a copy of {1}; first run `gantry repository modify --copy-of \
+                 none --schedule none {0}`",
+                copy.name, self.name
+            )));
+        }
         super::find(state, Some(&self.name)).map(|repository| repository.place.clone())
     }
 

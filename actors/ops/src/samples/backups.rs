@@ -59,6 +59,8 @@ pub(super) fn all() -> Vec<Sample> {
     let first_disk = json!({ "instance_name": "web1", "disks": [0] });
     let live = json!({ "mode": "restore", "live": true, "hypervisor": "kvm" });
     let scheduled = json!({ "schedule": "30 2 * * MON-FRI", "time_zone": "Europe/Berlin" });
+    let mut with_far = Fixture::new();
+    with_far.run(add_repository(json!({ "name": "far", "place": "/srv/far" })));
     vec![
         Sample { name: "add repository", op: add_repository(scheduled), fixture: Fixture::new() },
         named(
@@ -76,6 +78,11 @@ pub(super) fn all() -> Vec<Sample> {
             "protect",
             op("BACKUP_PROTECT", json!({ "backup": BackupId(1).to_string(), "protected": true })),
             Fixture::new(),
+        ),
+        named(
+            "copy backups",
+            op("BACKUP_COPY", json!({ "repository": "far", "source": "main" })),
+            with_far,
         ),
         named("prune", op("BACKUP_PRUNE", json!({})), Fixture::new()),
         named("restore", import(json!({ "mode": "restore" })), Fixture::new()),
