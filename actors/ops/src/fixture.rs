@@ -125,6 +125,7 @@ pub(crate) fn instance() -> Instance {
         nics: Vec::new(),
         admin_state: AdminState::Down,
         run_epoch: RunEpoch(3),
+        async_replica: None,
         former_addresses: Vec::new(),
         grants: Default::default(),
         open_migration: None,

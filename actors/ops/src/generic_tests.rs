@@ -312,6 +312,9 @@ fn every_call_that_creates_something_has_an_undo() {
                     gantry_model::rpc::calls::CloneAction::Copy { offset, .. } if offset.0 == 0
                 ),
                 NodeCall::InstanceCopyDisks(call) => matches!(call.stage, CopyStage::Run { .. }),
+                NodeCall::InstanceReplica(call) => {
+                    matches!(call.stage, gantry_model::rpc::calls::ReplicaStage::Receive { .. })
+                }
                 NodeCall::InstanceSnapshot(call) => {
                     call.action == gantry_model::rpc::calls::SnapshotAction::Take
                 }
@@ -411,8 +414,12 @@ fn disks_and_guests_match_the_configuration_after_every_opcode() {
                     .chain(snapshots)
                     .map(move |disk| (node, disk.uuid))
             };
-            instance.nodes().flat_map(disks_on).collect::<Vec<_>>()
+            let replica = instance.async_replica.iter();
+            let copies = replica.flat_map(|one| one.disks.iter().map(|disk| (one.node, disk.uuid)));
+            instance.nodes().flat_map(disks_on).chain(copies).collect::<Vec<_>>()
         });
+        let old_disks = fixture.state.detached.values().filter(|old| old.is_superseded);
+        let disks = disks.chain(old_disks.map(|old| (old.nodes[0], old.disk.uuid)));
         let actual: BTreeSet<_> = fixture.nodes.disks.keys().copied().collect();
         assert_eq!(actual, disks.collect(), "{}", sample.name);
         assert!(
@@ -609,6 +616,7 @@ fn only_new_ids_depend_on_the_seed() {
             | OpCode::RepositorySet(_)
             | OpCode::BackupCreate(_)
             | OpCode::BackupRestoreDisks(_)
+            | OpCode::BackupCopy(_)
             | OpCode::BackupVerify(_)
             | OpCode::BackupDrill(_)
             | OpCode::BackupProtect(_)
@@ -622,6 +630,11 @@ fn only_new_ids_depend_on_the_seed() {
             | OpCode::InstanceTakeSnapshot(_)
             | OpCode::InstanceRecreateDisks(_)
             | OpCode::InstanceReplaceDisks(_) => true,
+            _ if ["remove a replica", "first round", "promote a replica"]
+                .contains(&sample.name) =>
+            {
+                true
+            }
             op => {
                 matches!(op, OpCode::GroupAdd(_) | OpCode::NetworkAdd(_) | OpCode::NetworkCreate(_))
             }

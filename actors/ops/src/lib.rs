@@ -11,6 +11,7 @@
 #![expect(unnameable_types, reason = "only its logical unit reads a plan")]
 
 mod adoption;
+mod async_replica;
 mod backup;
 mod cluster;
 mod firewall;

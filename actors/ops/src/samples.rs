@@ -1,6 +1,7 @@
 //! Sample opcodes for tests: at least one of each kind, with a cluster that accepts it.
 
 pub(crate) mod adoption;
+pub(super) mod async_replicas;
 pub(super) mod backups;
 pub(super) mod disks;
 pub(super) mod exports;
@@ -474,6 +475,7 @@ fn build_all() -> Vec<Sample> {
         private_networks::all(),
         notifications::all(),
         images::all(),
+        async_replicas::all(),
         backups::all(),
     ]
     .concat();

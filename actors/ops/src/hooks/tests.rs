@@ -409,6 +409,8 @@ fn opcodes_without_updates_config_do_not_change_the_configuration() {
         let answers = sample.fixture.collect_facts(&sample.op).expect("facts").answers;
         let runs_hook = answers.iter().any(|(_, sent, _)| *sent == scripts_query(CONFIG_UPDATE));
         let destroys_cluster = matches!(sample.op, OpCode::ClusterDestroy(_));
-        assert!(runs_hook || destroys_cluster || !changes, "{}", sample.name);
+        // A round only records the state of a replica, and would run the hook every minute.
+        let is_round = matches!(sample.op, OpCode::InstanceReplicate(_));
+        assert!(runs_hook || destroys_cluster || is_round || !changes, "{}", sample.name);
     }
 }
