@@ -69,7 +69,7 @@ impl LogicalUnit for GroupAssignNodes {
         let new_group_of =
             |node| if nodes.contains(&node) { Some(group.uuid) } else { state.group_of(node) };
         let split = state.instances.values().filter(|instance| {
-            instance.secondary.is_some_and(|secondary| {
+            instance.standby_node().is_some_and(|secondary| {
                 state.group_of(instance.primary) == state.group_of(secondary)
                     && new_group_of(instance.primary) != new_group_of(secondary)
             })

@@ -444,6 +444,7 @@ impl Creation {
             admin_state: AdminState::Down,
             // Moving the reservation to other nodes has used epochs.
             run_epoch: reserved.map_or(RunEpoch(0), Instance::last_epoch),
+            async_replica: None,
             former_addresses: Vec::new(),
             grants: Default::default(),
             open_migration: None,

@@ -9,12 +9,33 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceFailover;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
 
+use crate::async_replica::failover::{self as replica, ReplicaFailover};
 use crate::steps::allocator::check_iallocator;
 use crate::steps::relocation::{FailoverPlan, MoveOpcode, Overrides, Wording};
 use crate::steps::replica_checks::Consent;
 use crate::steps::{guest, relocation, target_node};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
+
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "InstanceFailoverPlan"))]
+pub enum Plan {
+    /// The disks are shared or mirrored.
+    SameDisks(Box<FailoverPlan>),
+    /// The instance goes to its asynchronous replica on this node.
+    Replica(NodeName, replica::Plan),
+}
+
+impl Plan {
+    fn target(&self) -> &NodeName {
+        match self {
+            Self::SameDisks(plan) => plan.target(),
+            Self::Replica(node, _) => node,
+        }
+    }
+}
 
 impl MoveOpcode for InstanceFailover {
     const WORDING: Wording = Wording { noun: "failovers", participle: "failed over" };
@@ -36,8 +57,23 @@ impl MoveOpcode for InstanceFailover {
     }
 }
 
+fn check_with_target(
+    op: &InstanceFailover,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Result<FailoverPlan, Fault> {
+    let (instance, target) = relocation::find(op, state)?;
+    let consistency = match (op.ignore_consistency, op.unattended) {
+        (true, _) => Consent::Forced,
+        (false, true) => Consent::Unattended,
+        (false, false) => Consent::Operator,
+    };
+    let ignored = Overrides { consistency, policy: op.ignore_ipolicy };
+    relocation::check(state, facts, instance, target, ignored)
+}
+
 impl LogicalUnit for InstanceFailover {
-    type Plan = FailoverPlan;
+    type Plan = Plan;
 
     fn check_arguments(&self) -> Result<(), Fault> {
         check_iallocator(self.iallocator.as_ref(), &[&self.target_node])?;
@@ -45,7 +81,10 @@ impl LogicalUnit for InstanceFailover {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        relocation::locks(self, stage, state)
+        match ReplicaFailover::find(self, state) {
+            Some(failover) => failover.locks(stage),
+            None => relocation::locks(self, stage, state),
+        }
     }
 
     fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
@@ -53,6 +92,9 @@ impl LogicalUnit for InstanceFailover {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        if let Some(failover) = ReplicaFailover::find(self, state) {
+            return failover.facts();
+        }
         if let Some(instance) = target_node::instance_needing_target(self, state) {
             return target_node::facts(self, state, instance);
         }
@@ -64,23 +106,22 @@ impl LogicalUnit for InstanceFailover {
         target_node::more_facts(self, state, facts)
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FailoverPlan, Fault> {
-        if let Some(instance) = target_node::instance_needing_target(self, state) {
-            let (op, message) = target_node::select_target(self, state, instance, facts)?;
-            return Ok(op.check(state, facts)?.with_selected_target(message));
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        if let Some(failover) = ReplicaFailover::find(self, state) {
+            return Ok(Plan::Replica(failover.as_move.target_node.clone(), failover.check(facts)?));
         }
-        let (instance, target) = relocation::find(self, state)?;
-        let consistency = match (self.ignore_consistency, self.unattended) {
-            (true, _) => Consent::Forced,
-            (false, true) => Consent::Unattended,
-            (false, false) => Consent::Operator,
+        let plan = match target_node::instance_needing_target(self, state) {
+            Some(instance) => {
+                let (op, message) = target_node::select_target(self, state, instance, facts)?;
+                check_with_target(&op, state, facts)?.with_selected_target(message)
+            }
+            None => check_with_target(self, state, facts)?,
         };
-        let ignored = Overrides { consistency, policy: self.ignore_ipolicy };
-        relocation::check(state, facts, instance, target, ignored)
+        Ok(Plan::SameDisks(Box::new(plan)))
     }
 
     /// Pre-hooks do not run on the source node, whose failure may be the reason for the failover.
-    fn hook(&self, state: &ClusterState, plan: Option<&FailoverPlan>) -> Option<Hook> {
+    fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
         let hook = match plan {
             Some(plan) => {
                 let resolved_op = self.with_target(plan.target().clone());
@@ -93,15 +134,20 @@ impl LogicalUnit for InstanceFailover {
         Some(Hook { pre: hook.pre.into_iter().filter(runs_pre_hook).collect(), ..hook })
     }
 
-    fn hook_env(&self, states: &HookStates<'_>, plan: &FailoverPlan) -> HookEnv {
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
         relocation::hook_env(states, &self.with_target(plan.target().clone()))
             .set_flag("IGNORE_CONSISTENCY", self.ignore_consistency)
             .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
             .set_flag("FAILOVER_CLEANUP", false)
     }
 
-    fn steps(&self, plan: &FailoverPlan, done: &[StepRecord]) -> Vec<Step> {
-        relocation::steps(plan, self.shutdown_timeout.0, relocation::kept_locks, done)
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        match plan {
+            Plan::SameDisks(plan) => {
+                relocation::steps(plan, self.shutdown_timeout.0, relocation::kept_locks, done)
+            }
+            Plan::Replica(_, plan) => plan.steps(done),
+        }
     }
 }
 

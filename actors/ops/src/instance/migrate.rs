@@ -21,7 +21,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::{InstanceMigrate, SHUTDOWN_TIMEOUT};
+use gantry_model::opcodes::{InstanceMigrate, InstanceMove, SHUTDOWN_TIMEOUT};
 use gantry_model::params::MigrationMode;
 use gantry_model::rpc::facts::{FactQuery, Facts, MovableGuest, TypedQuery};
 use gantry_model::rpc::report::GuestReport;
@@ -29,6 +29,8 @@ use serde::{Deserialize, Serialize};
 
 use self::cleanup::CleanUp;
 pub(crate) use self::live::{Migration, can_run_query, with_disks};
+use super::r#move;
+use crate::async_replica::failover::as_move;
 use crate::steps::allocator::check_iallocator;
 use crate::steps::relocation::{FailoverPlan, MoveOpcode, Overrides, Wording};
 use crate::steps::replica_checks::Consent;
@@ -44,6 +46,8 @@ pub enum Plan {
     Failover(Box<FailoverPlan>),
     /// An interrupted migration is completed or rolled back.
     CleanUp(Box<CleanUp>),
+    /// The instance goes to its asynchronous replica, as this opcode would take it there.
+    Replica(InstanceMove, r#move::Plan),
 }
 
 impl Plan {
@@ -52,8 +56,8 @@ impl Plan {
         match self {
             Self::Live(plan) => Self::Live(Box::new(plan.with_allocator_message(message))),
             Self::Failover(plan) => Self::Failover(Box::new(plan.with_selected_target(message))),
-            // A cleanup never uses an allocator.
-            Self::CleanUp(plan) => Self::CleanUp(plan),
+            // These never use an allocator.
+            Self::CleanUp(_) | Self::Replica(..) => self,
         }
     }
 
@@ -63,6 +67,7 @@ impl Plan {
             Self::Live(plan) => op.with_target(plan.target().clone()),
             Self::Failover(plan) => op.with_target(plan.target().clone()),
             Self::CleanUp(plan) => op.with_target(plan.target().clone()),
+            Self::Replica(as_move, _) => op.with_target(as_move.target_node.clone()),
         }
     }
 }
@@ -100,10 +105,16 @@ impl LogicalUnit for InstanceMigrate {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        locks::declare(self, stage, state)
+        match live_move(self, state) {
+            Some(op) => op.locks(stage, state),
+            None => locks::declare(self, stage, state),
+        }
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        if let Some(op) = live_move(self, state) {
+            return op.facts(state);
+        }
         if let Some(instance) = target_node::instance_needing_target(self, state) {
             return if self.cleanup {
                 guest::all_guest_queries(state, instance)
@@ -128,6 +139,9 @@ impl LogicalUnit for InstanceMigrate {
         if self.cleanup {
             return Vec::new();
         }
+        if let Some(op) = live_move(self, state) {
+            return op.more_facts(state, facts);
+        }
         let mut queries = target_queries(self, state, facts);
         if queries.is_empty() {
             queries = target_node::more_facts(self, state, facts);
@@ -142,6 +156,15 @@ impl LogicalUnit for InstanceMigrate {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        if let Some(op) = live_move(self, state) {
+            let instance = guest::find(state, &self.instance_name)?;
+            let op = InstanceMove {
+                live: failover_reason(self, state, instance, facts)?.is_none(),
+                ..op
+            };
+            let plan = op.check(state, facts)?;
+            return Ok(Plan::Replica(op, plan));
+        }
         if let Some(instance) = target_node::instance_needing_target(self, state) {
             if self.cleanup {
                 return self
@@ -174,6 +197,7 @@ impl LogicalUnit for InstanceMigrate {
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
         let live = match plan {
             Plan::Live(plan) => plan.is_live(),
+            Plan::Replica(op, _) => op.live,
             Plan::Failover(_) | Plan::CleanUp(_) => self.mode == Some(MigrationMode::Live),
         };
         relocation::hook_env(states, &plan.resolve_opcode(self))
@@ -189,8 +213,15 @@ impl LogicalUnit for InstanceMigrate {
                 relocation::steps(plan, SHUTDOWN_TIMEOUT.0, locks::after_selection, done)
             }
             Plan::CleanUp(plan) => cleanup::steps(plan, done),
+            Plan::Replica(_, plan) => plan.steps(done),
         }
     }
+}
+
+/// The live move that a migration to an asynchronous replica stands for.
+fn live_move(op: &InstanceMigrate, state: &ClusterState) -> Option<InstanceMove> {
+    let with_restart = as_move(op, state, op.ignore_ipolicy).filter(|_| !op.cleanup)?;
+    Some(InstanceMove { live: true, ..with_restart })
 }
 
 /// Builds the query for the guest as it runs.

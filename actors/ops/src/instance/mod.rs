@@ -16,9 +16,9 @@ mod list_fields;
 mod machine_tests;
 #[cfg(test)]
 mod memory_tests;
-mod migrate;
+pub(crate) mod migrate;
 mod modify;
-mod r#move;
+pub(crate) mod r#move;
 mod order_wait;
 mod reboot;
 mod reinstall;

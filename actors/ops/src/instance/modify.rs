@@ -275,6 +275,7 @@ impl LogicalUnit for InstanceSetParams {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let mut plan = build_plan(self, state, facts)?;
         state.check_network_owners(&plan.new)?;
+        crate::async_replica::check_change(state, &plan.old, &plan.new)?;
         if !plan.copies_snapshots() {
             super::snapshots::check_no_snapshots(&plan.old, disks_only_in(&plan.old, &plan.new))?;
         }

@@ -23,6 +23,8 @@ use serde::{Deserialize, Serialize};
 use super::create::create_disk_step;
 use super::migrate::{Migration, can_run_query, with_disks};
 use super::snapshots::copy::{self, SnapshotCopy};
+use crate::async_replica::reversal::Reversal;
+use crate::async_replica::switchover::{self, Switchover};
 use crate::steps::activation::activation_steps;
 use crate::steps::changed_blocks::ChangesMove;
 use crate::steps::growth::check_finished;
@@ -41,7 +43,16 @@ use crate::{
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Plan {
+pub enum Plan {
+    Copy(Box<DiskCopies>),
+    /// The target node has the instance's replica.
+    Switchover(Box<Switchover>),
+}
+
+/// The plan of a move that copies whole disks.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DiskCopies {
     old: Instance,
     new: Instance,
     /// Whether the guest runs afterwards.
@@ -54,14 +65,26 @@ pub struct Plan {
     /// The steps that take the changed blocks along, unless the move is live.
     changes_steps: Vec<Step>,
     route: CopyRoute,
+    shutdown_timeout: Millis,
     log_lines: Vec<String>,
     /// Whether the cluster wipes new disks.
     wipes: bool,
     /// The migration plan, for a live move.
     migration: Option<Box<Migration>>,
+    reversal: Option<Reversal>,
 }
 
 impl Plan {
+    /// If the job fails while the guest is down, the watcher restarts the guest on the source node.
+    pub(crate) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
+        match self {
+            Self::Copy(plan) => steps_of_copies(plan, done),
+            Self::Switchover(plan) => plan.steps(done),
+        }
+    }
+}
+
+impl DiskCopies {
     fn snapshot_copy(&self) -> SnapshotCopy<'_> {
         let Self { old, new, route, .. } = self;
         SnapshotCopy { old, new, route }
@@ -102,7 +125,7 @@ fn parse_compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Faul
 }
 
 /// Returns the guest's spec on the target node, without the disks and ISOs that the job copies.
-fn target_spec(
+pub(crate) fn target_spec(
     state: &ClusterState,
     instance: &Instance,
     target: &Node,
@@ -134,7 +157,11 @@ impl LogicalUnit for InstanceMove {
         guest::primary(state, instance)?;
         let mut queries: Vec<_> = guest::other_node_queries(state, instance).collect();
         queries.extend(disk_sizes::queries(instance));
-        queries.extend(RequiredSpace::for_disks(&instance.disks).queries(target.uuid));
+        if switchover::applies(instance, target.uuid) {
+            queries = switchover::queries(state, instance)?;
+        } else {
+            queries.extend(RequiredSpace::for_disks(&instance.disks).queries(target.uuid));
+        }
         if self.live {
             queries.extend(with_disks::queries(instance, target));
         }
@@ -159,6 +186,9 @@ impl LogicalUnit for InstanceMove {
         let (old, target) = find_instance_and_target(self, state)?;
         let source = guest::primary(state, old)?.as_ref();
         let compression = parse_compression(self, state)?;
+        if switchover::applies(old, target.uuid) {
+            return Ok(Plan::Switchover(Box::new(Switchover::new(self, state, facts, old)?)));
+        }
         check_finished(old)?;
         guest::check_not_running_elsewhere(state, facts, old, None)?;
         let log_lines =
@@ -198,7 +228,13 @@ impl LogicalUnit for InstanceMove {
                 self.ignore_ipolicy,
             )
         };
-        Ok(Plan {
+        if old.replica_node() == Some(target.uuid) {
+            // The copy replaces the replica, which may be intact.
+            crate::backup::export::check_readable(old)?;
+        }
+        Ok(Plan::Copy(Box::new(DiskCopies {
+            reversal: Reversal::new(state, facts, old, target.uuid),
+            shutdown_timeout: self.shutdown_timeout.0,
             migration: self.live.then(live).transpose()?.map(Box::new),
             changes_steps: ChangesMove { old, new: &new, source, target, is_live: false }
                 .steps(state),
@@ -212,7 +248,7 @@ impl LogicalUnit for InstanceMove {
             iso_steps,
             log_lines,
             wipes: guest::cluster(state)?.settings.prealloc_wipe_disks,
-        })
+        })))
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -221,49 +257,56 @@ impl LogicalUnit for InstanceMove {
         Some(Hook::for_nodes("instance-move", HookObject::Instance, nodes.collect()))
     }
 
-    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
-        let env = states.instance(&self.instance_name).set("TARGET_NODE", &plan.target.name);
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        let env = states.instance(&self.instance_name).set("TARGET_NODE", &self.target_node);
         env.set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
     }
 
-    /// If the job fails while the guest is down, the watcher restarts the guest on the source node.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let Plan { old, new, source, target, spec, log_lines, migration, .. } = plan;
-        let mut steps: Vec<Step> =
-            new.disks.iter().map(|disk| create_disk_step(new, target, disk)).collect();
-        if plan.wipes {
-            steps.extend(wipe_padding_steps(new, done));
-        }
-        steps.extend(plan.snapshot_copy().steps(done));
-        if let Some(migration) = migration {
-            steps.extend(with_disks::steps(migration, new, assign_step(plan, done), done));
-        } else {
-            steps.extend(plan.iso_steps.iter().cloned());
-            let stopping = format!("* shutting down the instance on node {}", source.name);
-            let message =
-                log_lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
-            steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).with_message(message));
-            if old.disk_template.rules().kind != DiskKind::Fake {
-                // This fails while a disk is mounted.
-                steps.extend(activation_steps(old, source.uuid, false));
-                let pairs = old.disks.iter().zip(&new.disks);
-                steps.extend(pairs.flat_map(|(from, to)| copy_steps(plan, from, to, done)));
-            }
-            steps.push(assign_step(plan, done));
-            steps.extend(plan.changes_steps.iter().cloned());
-        }
-        let originals = old.volumes(source.uuid).into_iter();
-        steps.extend(originals.map(|disk| discard_step("the original of disk", source.uuid, disk)));
-        if plan.is_up && migration.is_none() {
-            let message = format!("* starting the instance on node {}", target.name);
-            steps.push(guest::start_step(spec, target, false).with_message(message));
-        }
-        steps
+        plan.steps(done)
     }
 }
 
+fn steps_of_copies(plan: &DiskCopies, done: &[StepRecord]) -> Vec<Step> {
+    let DiskCopies { old, new, source, target, spec, log_lines, migration, .. } = plan;
+    let mut steps: Vec<Step> =
+        new.disks.iter().map(|disk| create_disk_step(new, target, disk)).collect();
+    if plan.wipes {
+        steps.extend(wipe_padding_steps(new, done));
+    }
+    steps.extend(plan.snapshot_copy().steps(done));
+    if let Some(migration) = migration {
+        steps.extend(with_disks::steps(migration, new, None, vec![assign_step(plan, done)], done));
+    } else {
+        steps.extend(plan.iso_steps.iter().cloned());
+        let stopping = format!("* shutting down the instance on node {}", source.name);
+        let message = log_lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
+        steps.push(guest::stop_step(old, plan.shutdown_timeout, false).with_message(message));
+        if old.disk_template.rules().kind != DiskKind::Fake {
+            // This fails while a disk is mounted.
+            steps.extend(activation_steps(old, source.uuid, false));
+            let pairs = old.disks.iter().zip(&new.disks);
+            steps.extend(pairs.flat_map(|(from, to)| copy_steps(plan, from, to, done)));
+        }
+        steps.push(assign_step(plan, done));
+        steps.extend(plan.changes_steps.iter().cloned());
+    }
+    if let Some(reversal) = &plan.reversal {
+        steps.extend(reversal.cleanup_steps(old, done));
+    } else {
+        let originals = old.volumes(source.uuid).into_iter();
+        steps.extend(originals.map(|disk| discard_step("the original of disk", source.uuid, disk)));
+    }
+    if plan.is_up && migration.is_none() {
+        let message = format!("* starting the instance on node {}", target.name);
+        steps.push(guest::start_step(spec, target, false).with_message(message));
+    }
+    steps
+}
+
 /// Returns the step that assigns the new node and the new disks to the instance atomically.
-fn assign_step(Plan { old, new, is_up, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
+fn assign_step(plan: &DiskCopies, done: &[StepRecord]) -> Step {
+    let DiskCopies { old, new, is_up, target, spec, .. } = plan;
     let new = &disk_sizes::with_allocated_sizes(new, done);
     let primary = target.uuid;
     let epoch = spec.epoch;
@@ -277,12 +320,13 @@ fn assign_step(Plan { old, new, is_up, target, spec, .. }: &Plan, done: &[StepRe
         .then(|| (None, InstanceChange::Snapshots(new.snapshots.clone())));
     let deltas =
         changes.into_iter().chain(snapshots).map(delta).chain(keep_down_delta(old, *is_up));
-    let action = StepAction::Config(deltas.collect());
+    let reversal = plan.reversal.iter().flat_map(|reversal| reversal.deltas(old));
+    let action = StepAction::Config(deltas.chain(reversal).collect());
     Step::new(format!("assign the instance to node {}", target.name), action).settles()
 }
 
 /// Returns the steps that copy one disk.
-fn copy_steps(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
+fn copy_steps(plan: &DiskCopies, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
     let source = plan.source.uuid;
     let mut steps = Vec::new();
     if to.size > from.size {

@@ -14,6 +14,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
+use crate::async_replica::old_disks::OldDisks;
 use crate::steps::guest;
 use crate::steps::guest::StrayGuest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
@@ -25,6 +26,7 @@ pub struct Plan {
     instance: Instance,
     /// The instance's guests on nodes other than the primary.
     strays: Vec<StrayGuest>,
+    replica: Option<OldDisks>,
 }
 
 impl LogicalUnit for InstanceRemove {
@@ -56,7 +58,11 @@ impl LogicalUnit for InstanceRemove {
             guest::secondary(state, instance)?;
         }
         let strays = guest::find_stray_guests(state, facts, instance);
-        Ok(Plan { instance: instance.as_ref().clone(), strays })
+        Ok(Plan {
+            instance: instance.as_ref().clone(),
+            strays,
+            replica: OldDisks::of_replica(state, facts, instance),
+        })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -72,7 +78,7 @@ impl LogicalUnit for InstanceRemove {
     /// Nothing can be rolled back once the guest has stopped. The instance is marked down first, so
     /// that an interrupted removal leaves an instance that is not restarted and can be removed
     /// again. As in Ganeti, a successful removal logs nothing.
-    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
         let mut steps = Vec::new();
         if instance.admin_state == AdminState::Up {
@@ -90,8 +96,10 @@ impl LogicalUnit for InstanceRemove {
         steps
             .extend(instance.disks.iter().flat_map(|disk| remove_disk_steps(instance, disk, self)));
         let name = format!("remove instance {}", instance.name);
-        let action = StepAction::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
-        steps.push(Step::new(name, action));
+        let mut deltas = vec![ConfigDelta::InstanceRemove { instance: instance.uuid }];
+        deltas.extend(plan.replica.iter().flat_map(OldDisks::deltas));
+        steps.push(Step::new(name, StepAction::Config(deltas)));
+        steps.extend(plan.replica.iter().flat_map(|old| old.replica_removal_steps(instance, done)));
         guest::release_nodes_of_shared_disks(instance, &mut steps);
         steps
     }

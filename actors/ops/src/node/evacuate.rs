@@ -18,7 +18,7 @@ use crate::steps::allocator::{Evacuation, check_iallocator, node_queries};
 use crate::steps::follow_ups::FollowUps;
 use crate::steps::mirror::check_usable;
 use crate::steps::{evacuation, guest};
-use crate::{LogicalUnit, format_names, one_stage, wrong_input};
+use crate::{LogicalUnit, async_replica, format_names, one_stage, wrong_input};
 
 fn evacuation_request<'a>(
     op: &NodeEvacuate,
@@ -65,8 +65,10 @@ fn add_secondary_evacuation(
     plan: &mut FollowUps,
 ) -> Result<(), Fault> {
     let node = find(state, &op.node_name)?.uuid;
-    let mut mirrored = state.instances.values().filter(|instance| instance.secondary.is_some());
-    if !mirrored.any(|instance| instance.nodes().any(|uuid| uuid == node)) {
+    let uses_node = |instance: &Instance| {
+        instance.standby_node().is_some_and(|standby| [standby, instance.primary].contains(&node))
+    };
+    if !state.instances.values().any(|instance| uses_node(instance)) {
         return Ok(());
     }
     if plan.jobs.is_empty() {
@@ -124,6 +126,10 @@ impl LogicalUnit for NodeEvacuate {
         };
         if self.mode == EvacuationMode::All {
             add_secondary_evacuation(self, state, &mut plan)?;
+        } else if self.mode == EvacuationMode::SecondaryOnly {
+            let node = find(state, &self.node_name)?.uuid;
+            let target = self.remote_node.as_ref().map(|name| find(state, name)).transpose()?;
+            async_replica::evacuation::add_jobs(&mut plan, state, node, target)?;
         }
         Ok(plan.with_early_release(self.early_release))
     }

@@ -58,11 +58,11 @@ impl LogicalUnit for NodeMigrate {
         let is_allocator_external = is_external(self.iallocator.as_ref(), state);
         let mut plan = FollowUps::default();
         for instance in instances_on(state, node) {
-            let departure = match self.target_node.as_ref().filter(|_| instance.secondary.is_none())
-            {
-                Some(target) => planner.plan_to_node(instance, target),
-                None => planner.plan(instance),
-            };
+            let departure =
+                match self.target_node.as_ref().filter(|_| instance.standby_node().is_none()) {
+                    Some(target) => planner.plan_to_node(instance, target),
+                    None => planner.plan(instance),
+                };
             let mut target_node = self.target_node.clone();
             match &departure {
                 Departure::Moves(planned) if planned.copies_disks => {

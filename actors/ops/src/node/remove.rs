@@ -70,6 +70,17 @@ impl LogicalUnit for NodeRemove {
             );
             return refuse(&text, plain);
         }
+        let mut instances = state.instances.values();
+        if let Some(instance) =
+            instances.find(|instance| instance.replica_node() == Some(node.uuid))
+        {
+            let text = format!(
+                "node {name} has the replica of instance {0}; choose another node, or none, with \
+                 `gantry instance modify {0} --replicate-to NODE`",
+                instance.name
+            );
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
         if node.fencing.san_lock.is_held {
             let advice = gantry_model::san_lock::advice(name);
             let text = format!("node {name} may still change the metadata of the SAN; {advice}");

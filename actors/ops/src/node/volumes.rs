@@ -33,10 +33,11 @@ pub(super) fn owning_instance(
     volume: &VolumeReport,
 ) -> Option<String> {
     let id = (volume.group.as_str(), volume.name.trim_end_matches("_replaced"));
-    let mut on_node =
-        state.instances.values().filter(|instance| instance.nodes().any(|used| used == node));
-    let owner = on_node.find(|instance| {
-        instance.disks.iter().any(|disk| disk.location.logical_volumes().contains(&id))
+    let owner = state.instances.values().find(|instance| {
+        let replica = instance.async_replica.iter().filter(|replica| replica.node == node);
+        let own = instance.disks.iter().filter(|_| instance.nodes().any(|used| used == node));
+        let mut disks = own.chain(replica.flat_map(|replica| &replica.disks));
+        disks.any(|disk| disk.location.logical_volumes().contains(&id))
     });
     owner.map(|instance| instance.name.to_string())
 }

@@ -17,10 +17,10 @@ pub(crate) struct ChangesMove<'a> {
 
 impl ChangesMove<'_> {
     /// Returns the steps, which must follow the end of the guest on the source node and precede the
-    /// removal of its disks. There are none for an instance without backups.
+    /// removal of its disks. There are none for an instance without backups or a replica.
     pub(crate) fn steps(&self, state: &ClusterState) -> Vec<Step> {
         let Self { old, new, source, target, is_live } = *self;
-        if !state.tracks_changes(old.uuid) {
+        if !state.tracks_changes(old.uuid) && old.async_replica.is_none() {
             return Vec::new();
         }
         let step = |name: &str, node: &Node, instance: &Instance, stage| {

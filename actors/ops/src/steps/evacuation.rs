@@ -239,6 +239,7 @@ pub(crate) fn add_move(
 fn describe(planned: &GuestMove) -> &'static str {
     match (&planned.method, planned.copies_disks) {
         (MoveMethod::Live, false) => "will be migrated to",
+        (MoveMethod::Live, true) if planned.uses_replica => "will move to its replica on",
         (MoveMethod::Live, true) => "will move with its disks to",
         (MoveMethod::Stopped, _) => "is stopped and will move to",
         (MoveMethod::Start | MoveMethod::Restart { .. }, _) => "will be restarted on",
@@ -283,7 +284,13 @@ pub(crate) fn add_job(
             (true, true) => forced_restart(),
             (true, false) => MoveMethod::Live,
         };
-        let hop = GuestMove { target: next.clone(), method, copies_disks: false, conflict: None };
+        let hop = GuestMove {
+            target: next.clone(),
+            method,
+            copies_disks: false,
+            uses_replica: false,
+            conflict: None,
+        };
         add((departures::move_opcode(state, instance, &hop), describe(&hop)), next);
         secondary = secondary.and(primary);
         primary = Some(next);

@@ -55,6 +55,13 @@ impl LiveCopy<'_> {
         for _ in progress_reports(done, |stage| matches!(stage, CopyStage::Run { .. })) {
             steps.push(copy(steps.len()));
         }
+        // Reading all of a replica would take as long as copying it. The originals are kept.
+        if let Some(to) = to.filter(|to| to.checkpoint.is_some()) {
+            let resync = self.call(CopyStage::Resync { to: to.clone() });
+            let resync = Step::new("copy the latest changes", resync);
+            steps.insert(0, resync.undone_by(self.call(CopyStage::Abandon)));
+            return steps;
+        }
 
         let n_copy_steps = steps.len();
         let verify = |n_steps: usize, offset| {

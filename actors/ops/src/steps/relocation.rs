@@ -147,12 +147,24 @@ pub(crate) fn kept_locks(instance: &Instance, target: NodeUuid) -> Vec<(LockName
     locks_after_selection(&instance.name, instance.nodes().chain([target]))
 }
 
+/// Like [`find`], but the target may also be the node of an asynchronous replica.
+fn find_for_hook<'a>(
+    op: &impl MoveOpcode,
+    state: &'a ClusterState,
+) -> Option<(&'a Instance, &'a Arc<Node>)> {
+    let instance = state.instance_by_name(op.instance_name())?;
+    match instance.replica_node() {
+        Some(node) => Some((instance, state.nodes.get(&node)?)),
+        None => find(op, state).ok(),
+    }
+}
+
 /// The hook of an opcode that moves an instance. It runs on the master, the instance's nodes and
 /// the target node, or on all possible targets while none is selected.
 pub(crate) fn hook(hook: &'static str, op: &impl MoveOpcode, state: &ClusterState) -> Option<Hook> {
     let (instance, targets) = match target_node::instance_needing_target(op, state) {
         Some(instance) => (instance, target_node::possible_targets(state, instance)),
-        None => find(op, state).ok().map(|(instance, target)| (instance, vec![target.uuid]))?,
+        None => find_for_hook(op, state).map(|(instance, target)| (instance, vec![target.uuid]))?,
     };
     let nodes = state.master.into_iter().chain(instance.nodes()).chain(targets);
     Some(Hook::for_nodes(hook, HookObject::Instance, nodes.collect()))
@@ -163,7 +175,7 @@ pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl MoveOpcode) -> HookEnv
     let env = states.instance(op.instance_name());
     let before = states.before;
     let Some(instance) = before.instance_by_name(op.instance_name()) else { return env };
-    let target = find(op, before).map(|(_, node)| node.name.to_string());
+    let target = find_for_hook(op, before).map(|(_, node)| node.name.to_string());
     let source = before.name_of_node(instance.primary);
     let secondaries = instance.secondary.map(|node| (before.name_of_node(node), source.clone()));
     let (old_secondary, new_secondary) = secondaries.unwrap_or_default();
@@ -375,7 +387,11 @@ fn forced_failover_warning(facts: &Facts, instance: &Instance, target: &Node) ->
 
 /// Whether the source node can stop the guest. An unreachable node may still be running it, so that
 /// is an error unless the node is marked offline.
-fn check_source(facts: &Facts, instance: &Instance, source: &Node) -> Result<bool, Fault> {
+pub(crate) fn check_source(
+    facts: &Facts,
+    instance: &Instance,
+    source: &Node,
+) -> Result<bool, Fault> {
     if let Some(Fact::Unreachable { reason }) =
         facts.get(source.uuid, &guest::guest_query(instance))
     {

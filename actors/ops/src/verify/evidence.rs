@@ -104,6 +104,12 @@ pub fn build_health_checks(
                 add_providers(check, cluster, instance);
             }
         }
+        if let Some(replica) = &instance.async_replica
+            && let Some(check) = checks.get_mut(&replica.node)
+        {
+            let disks = replica.disks.iter().filter(|disk| depth.includes(disk));
+            check.disks.extend(disks.map(|disk| instance.volume(disk, replica.node)));
+        }
         for (_, path) in super::guest_files::list(cluster, instance) {
             for node in super::guest_files::possible_hosts(state, instance) {
                 if let Some(check) = checks.get_mut(&node.uuid) {

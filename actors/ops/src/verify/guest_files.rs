@@ -25,7 +25,7 @@ pub(super) fn possible_hosts<'a>(
         .group_of(instance.primary)
         .filter(|_| instance.disk_template.is_reachable_everywhere());
     state.nodes.values().map(AsRef::as_ref).filter(move |node: &&Node| {
-        instance.nodes().any(|uuid| uuid == node.uuid)
+        instance.nodes().chain(instance.replica_node()).any(|uuid| uuid == node.uuid)
             || (anywhere_in == Some(node.group) && node.runs_guests())
     })
 }

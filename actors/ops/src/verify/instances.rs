@@ -47,6 +47,7 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
                 }
             }
         }
+        check_async_replica(scope, instance, findings);
         super::addresses::check_instance(scope, &host_addresses, instance, findings);
         let policy_violations = find_violations(&policy, cluster, instance);
         if !policy_violations.is_empty() {
@@ -95,15 +96,44 @@ fn report_down(scope: &Scope<'_>, instance: &Instance, findings: &mut Findings) 
         .add(name, Problem::new(Code::InstanceDown, text, fix).with_remedy(Remedy::StartInstance));
 }
 
+fn check_async_replica(scope: &Scope<'_>, instance: &Instance, findings: &mut Findings) {
+    let Ok((replica, node)) = crate::async_replica::find(scope.state, instance) else { return };
+    let name = instance.name.as_str();
+    if node.group != scope.group.uuid {
+        let text = format!("its replica on node {} is in another group", node.name);
+        let fix = format!("run `gantry instance modify {name} --replicate-to NODE`");
+        findings.add_warning(Code::InstanceSplitGroups, name, text, fix);
+    }
+    let Some((record, _)) = scope.evidence.health_report(node) else { return };
+    for copy in &replica.disks {
+        if record.disks.get(&copy.uuid) == Some(&DiskDefect::Missing) {
+            let text = format!("the replica of disk/{} is missing on {}", copy.index, node.name);
+            let fix = format!("run `gantry instance replicate {name}`");
+            findings.add_error(Code::InstanceMissingDisk, name, text, fix);
+        }
+    }
+}
+
 fn check_detached_disks(scope: &Scope<'_>, findings: &mut Findings) {
-    for DetachedDisk { disk, owner, nodes, .. } in scope.state.detached.values().map(AsRef::as_ref)
+    for DetachedDisk { disk, owner, nodes, is_superseded, .. } in
+        scope.state.detached.values().map(AsRef::as_ref)
     {
         for node in scope.nodes.iter().filter(|node| nodes.contains(&node.uuid)) {
             let defect = scope
                 .evidence
                 .health_report(node)
                 .and_then(|(record, _)| record.disks.get(&disk.uuid));
-            if defect == Some(&DiskDefect::Missing) {
+            if *is_superseded {
+                let text = format!(
+                    "its old disk {} ({}) is still on {}",
+                    disk.index, disk.uuid, node.name
+                );
+                let fix = format!(
+                    "attach it to another instance if you need the writes that a failover has \
+                     lost, or else run `gantry instance drop-old-disks {owner}`"
+                );
+                findings.add_warning(Code::InstanceOldDisk, owner.as_str(), text, fix);
+            } else if defect == Some(&DiskDefect::Missing) {
                 let text = format!("its detached disk {} is missing on {}", disk.uuid, node.name);
                 let fix = format!("restore {} before you attach it", disk.location);
                 findings.add_warning(Code::InstanceMissingDisk, owner.as_str(), text, fix);
@@ -229,7 +259,13 @@ fn check_on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, findings: 
     if node.offline && is_primary {
         let can_leave = instance.disk_template.is_reachable_everywhere()
             || instance.secondary.is_some_and(is_online);
-        let fix = if can_leave {
+        let loss = scope.state.describe_replica_loss(instance, node.mtime);
+        let is_allowed = scope.state.is_replica_loss_allowed(instance, node.mtime);
+        let fix = if let Some(loss) = loss.filter(|_| !is_allowed) {
+            format!(
+                "{loss}; to accept that, run `gnt-instance failover --ignore-consistency {name}`"
+            )
+        } else if can_leave || is_allowed {
             format!("run `gnt-instance failover {name}`")
         } else {
             format!(
@@ -286,6 +322,8 @@ fn defect_problem(
         DiskDefect::Missing => {
             let fix = if disk.template().is_mirrored() {
                 replace()
+            } else if instance.async_replica.is_some() {
+                format!("`gnt-instance failover --ignore-consistency {name}` uses its replica")
             } else {
                 format!(
                     "if it is lost, stop the instance and remove its snapshots; then \

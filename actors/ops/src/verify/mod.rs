@@ -148,6 +148,7 @@ fn collect_notes(scope: &Scope<'_>) -> Vec<String> {
         (
             count_instances(&|instance| {
                 !instance.disk_template.is_mirrored()
+                    && instance.async_replica.is_none()
                     && !instance.disk_template.is_reachable_everywhere()
             }),
             "non-redundant instance(s) found.",

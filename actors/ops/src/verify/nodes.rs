@@ -378,8 +378,9 @@ fn find_unavailable_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a 
     let is_unavailable = |other: &&Arc<Node>| other.offline || other.is_unallocatable();
     let is_needed = |other: &&Arc<Node>| {
         let mut instances = state.instances.values();
-        instances
-            .any(|instance| instance.primary == node.uuid && instance.secondary == Some(other.uuid))
+        instances.any(|instance| {
+            instance.primary == node.uuid && instance.standby_node() == Some(other.uuid)
+        })
     };
     state.nodes.values().filter(is_unavailable).find(is_needed).map(|other| &other.name)
 }

@@ -18,12 +18,14 @@ use crate::workflows::find_repair_problem;
 
 /// The errors of background tasks. They do not stop a rolling maintenance: they say nothing about
 /// whether a node can be spared, and the maintenance itself can make a backup fail.
-pub(crate) const TASK_CODES: [Code; 6] = [
+pub(crate) const TASK_CODES: [Code; 8] = [
     Code::InstanceBackup,
     Code::InstanceDrill,
     Code::InstanceSnapshot,
+    Code::InstanceReplica,
     Code::InstanceRepair,
     Code::RepositoryPrune,
+    Code::RepositoryCopy,
     Code::RepositoryDamage,
 ];
 
@@ -100,10 +102,24 @@ fn add_task_problem(problem: &TaskProblem<'_>, findings: &mut Findings) {
             let fix = repeat(format!("drill -r {repository} {name}"));
             findings.add_error(Code::InstanceDrill, name.as_str(), text, fix);
         }
+        TaskSubject::Copy(name) => {
+            let text = format!("the copy of backups to it {trouble}");
+            findings.add_error(
+                Code::RepositoryCopy,
+                name.as_str(),
+                text,
+                repeat(format!("copy {name}")),
+            );
+        }
         TaskSubject::Prune(name) => {
             let text = format!("its prune {trouble}");
             let fix = repeat(format!("prune -r {name}"));
             findings.add_error(Code::RepositoryPrune, name.as_str(), text, fix);
+        }
+        TaskSubject::Replica(name) => {
+            let text = format!("the update of its replica {trouble}");
+            let fix = format!("remove the cause, then run `gantry instance replicate {name}`");
+            findings.add_error(Code::InstanceReplica, name.as_str(), text, fix);
         }
         TaskSubject::Snapshot(name) => {
             let text = format!("its scheduled snapshot {trouble}");
@@ -129,6 +145,7 @@ pub(super) fn repository_successes(state: &ClusterState) -> Vec<TaskSuccess> {
     for (name, tasks) in &state.repository_tasks {
         let success = |task, at| TaskSuccess { task, object: name.to_string(), at };
         successes.extend(tasks.prune.last_success.map(|at| success(TaskKind::Prune, at)));
+        successes.extend(tasks.copy.last_success.map(|at| success(TaskKind::Copy, at)));
         successes.extend(tasks.last_verified.map(|at| success(TaskKind::Verify, at)));
     }
     successes

@@ -13,6 +13,7 @@ use gantry_model::verify::{Code, HealthReport, Problem};
 use serde_json::{Value, json};
 
 use crate::fixture::{FakeNodes, Fixture, NOW, all_steps, node_id};
+use crate::samples::async_replicas::{with_old_disks, with_replica};
 use crate::samples::disks::{with_drbd, with_stopped};
 use crate::samples::model::op;
 use crate::samples::with_unfinished_migration;
@@ -409,4 +410,29 @@ fn a_problem_of_a_storage_cluster_is_reported_once_for_the_group() {
     let expected =
         ["ERROR EGROUPSTORAGE default", "ERROR ENODESTORAGE node2", "ERROR ENODESTORAGE node3"];
     assert_eq!(findings, expected);
+}
+
+#[test]
+fn a_node_fails_n1_if_the_node_of_a_replica_has_no_memory() {
+    let mut fixture = with_replica();
+    let mut info = fixture.info.clone();
+    (info.memory_free, info.memory_node) = (MiB(1), MiB(info.memory_total.0 - 1));
+    fixture.info_overrides.insert(node_id(3), info);
+    let findings = findings_of(&fixture, &group_opcode("CLUSTER_VERIFY_GROUP"));
+    assert_eq!(findings, ["ERROR ENODEN1 node2"]);
+}
+
+#[test]
+fn an_old_disk_is_reported() {
+    let findings = findings_of(&with_old_disks(), &group_opcode("CLUSTER_VERIFY_GROUP"));
+    assert_eq!(findings, ["WARNING EINSTANCEOLDDISK web1"]);
+}
+
+#[test]
+fn a_missing_volume_of_a_replica_is_reported() {
+    let mut fixture = with_replica();
+    fixture.nodes.disks.retain(|(node, _), _| *node != node_id(3));
+    fixture.nodes.sizes.retain(|(node, _), _| *node != node_id(3));
+    let findings = findings_of(&fixture, &group_opcode("CLUSTER_VERIFY_GROUP"));
+    assert_eq!(findings, ["ERROR EINSTANCEMISSINGDISK web1"]);
 }

@@ -145,6 +145,7 @@ fn submit_departure(instance: &Instance, op: OpCode, step: &mut WorkflowStep) {
 
 fn log_departures(departures: &Departures<'_>, step: &mut WorkflowStep) {
     let verb = |departure: &Departure| match departure {
+        Departure::Moves(GuestMove { uses_replica: true, .. }) => "Moving to their replicas:",
         Departure::Moves(GuestMove { copies_disks: true, .. }) => "Moving with their disks:",
         Departure::Moves(GuestMove { method: MoveMethod::Live, .. }) => "Migrating",
         Departure::Moves(_) => "Failing over",
@@ -298,6 +299,7 @@ fn start_in_place(input: &StepInput, instance: &Instance) -> Departure {
             target: node.name.clone(),
             method: MoveMethod::Start,
             copies_disks: false,
+            uses_replica: false,
             conflict: None,
         }),
         None => Departure::Stays { reason: "its node does not exist".to_owned() },

@@ -46,7 +46,20 @@ pub(super) fn storage_obstacle(
     scenario: &Scenario,
 ) -> Option<Obstacle> {
     let template = instance.disk_template;
-    let Some(secondary) = instance.secondary.and_then(|node| real.nodes.get(&node)) else {
+    if let Some(replica) = &instance.async_replica {
+        let node = real.name_of_node(replica.node);
+        if real.recovery_point(instance).is_none() {
+            let reason = format!("the replica on {node} is incomplete");
+            return Some(obstacle(reason, "run `gantry instance replicate`"));
+        } else if replica.loss_max.is_none() {
+            return Some(obstacle(
+                format!("a start on the replica on {node} loses the latest writes"),
+                "accept that then with `gantry instance failover --ignore-consistency`, or now \
+                 with `gantry instance modify --max-loss`",
+            ));
+        }
+    }
+    let Some(secondary) = instance.standby_node().and_then(|node| real.nodes.get(&node)) else {
         let reason = format!("no other node has the disks ({template})");
         let advice =
             "convert them with `gnt-instance modify -t drbd -n NODE`, or to shared storage";
@@ -57,10 +70,11 @@ pub(super) fn storage_obstacle(
         || scenario.failing.contains(&secondary.name)
     {
         let reason = format!("the secondary node {} is down or out of service", secondary.name);
-        return Some(obstacle(
-            reason,
-            "choose another one with `gnt-instance replace-disks -n NODE`",
-        ));
+        let advice = match instance.secondary {
+            Some(_) => "choose another one with `gnt-instance replace-disks -n NODE`",
+            None => "choose another one with `gantry instance modify --replicate-to NODE`",
+        };
+        return Some(obstacle(reason, advice));
     }
     let reason = "the secondary node lacks data, which a failover would lose";
     let is_degraded = scenario.degraded.contains(&instance.name);

@@ -66,7 +66,7 @@ async fn run_scenario(scenario: &Scenario) -> Result<Forecast, DaemonError> {
         Some(StoppedInstance { name, node, new_node: None, after: None, obstacle: None })
     };
     let loses_replica = |instance: &&&Instance| {
-        failing(instance.primary).is_none() && instance.secondary.and_then(failing).is_some()
+        failing(instance.primary).is_none() && instance.standby_node().and_then(failing).is_some()
     };
     let mut forecast = Forecast {
         master: None,
@@ -230,15 +230,17 @@ async fn act_as_operator(
             free.entry(moved.primary).and_modify(|free| *free -= memory(moved));
         }
     }
-    instances
-        .sort_by_key(|(instance, _)| (instance.secondary.is_none(), Reverse(memory(instance))));
+    instances.sort_by_key(|(instance, _)| {
+        (instance.standby_node().is_none(), Reverse(memory(instance)))
+    });
     let mut ops = Vec::new();
     let mut tried = Vec::new();
     for (instance, stopped) in instances {
         let group = real.group_of(instance.primary);
         let in_group = free.iter().filter(|(node, _)| real.group_of(**node) == group);
         let emptiest = in_group.max_by_key(|(_, free)| **free).map(|(node, _)| *node);
-        let Some(target) = instance.secondary.or(emptiest).and_then(|node| real.nodes.get(&node))
+        let Some(target) =
+            instance.standby_node().or(emptiest).and_then(|node| real.nodes.get(&node))
         else {
             stopped.obstacle = Some(obstacles::no_node_obstacle());
             continue;
@@ -263,7 +265,7 @@ fn failover(instance: &Instance, target: &NodeName) -> InstanceFailover {
         shutdown_timeout: SHUTDOWN_TIMEOUT,
         ignore_consistency: false,
         unattended: false,
-        target_node: instance.secondary.is_none().then(|| target.clone()),
+        target_node: instance.standby_node().is_none().then(|| target.clone()),
         iallocator: None,
         ignore_ipolicy: true,
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use gantry_daemon::DaemonError;
 use gantry_engine::state::{Applied, ClusterState, Command, InitCluster, STATE_LEVEL};
 use gantry_link::sim::SimConfig;
+use gantry_model::config::async_replica::AsyncReplica;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::{
     AdminState, Cluster, DiskTemplate, Instance, Node, NodeChange, NodeGroup, NodeOverrides,
@@ -336,7 +337,13 @@ impl SimulatedCluster {
 /// Returns the opcode that creates a fake instance with the same failover options as `instance`.
 fn create_opcode(real: &ClusterState, instance: &Instance, scenario: &Scenario) -> InstanceCreate {
     let name = |node: NodeUuid| real.nodes.get(&node).map(|node| node.name.clone());
-    let secondary = instance.secondary.filter(|_| !scenario.degraded.contains(&instance.name));
+    // A replica stands in for a mirror if the instance may start there unattended.
+    let may_start = |replica: &&AsyncReplica| {
+        replica.loss_max.is_some() && real.recovery_point(instance).is_some()
+    };
+    let replica = instance.async_replica.as_deref().filter(may_start).map(|replica| replica.node);
+    let secondary =
+        instance.secondary.filter(|_| !scenario.degraded.contains(&instance.name)).or(replica);
     let template = match secondary {
         Some(_) => DiskTemplate::FakeMirrored,
         None if instance.disk_template.is_reachable_everywhere() => DiskTemplate::Diskless,

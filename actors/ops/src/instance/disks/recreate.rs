@@ -265,6 +265,8 @@ impl LogicalUnit for InstanceRecreateDisks {
             return Ok(Plan { allocator_message: Some(message), ..plan });
         }
         let (old, mut new) = old_and_new_instance(self, state)?;
+        crate::async_replica::check_change(state, old, &new)?;
+        crate::async_replica::check_can_recreate(state, old, selected_disks(self, old))?;
         crate::steps::exclusive::check(state, new.nodes(), selected_disks(self, &new))?;
         crate::instance::snapshots::check_no_snapshots(old, selected_disks(self, old))?;
         let is_primary_offline = guest::primary_even_if_offline(state, old)?.offline;

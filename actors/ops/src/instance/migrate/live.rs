@@ -67,6 +67,12 @@ pub struct Migration {
 }
 
 impl Migration {
+    /// Allows for changes of the instance that the same job makes before the migration begins.
+    pub(crate) fn after_changes(mut self, n_changes: usize) -> Self {
+        self.instance.serial.0 += n_changes as u64;
+        self
+    }
+
     /// Adds the log message about the automatically chosen target node.
     pub(super) fn with_allocator_message(mut self, message: String) -> Self {
         self.log_lines.insert(0, message);

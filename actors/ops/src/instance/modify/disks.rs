@@ -234,7 +234,13 @@ fn remove_or_detach(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Res
         let nodes = old.nodes().filter(|_| !disk.template().is_reachable_everywhere()).collect();
         let device = old.machine.devices.disks.get(&disk.stable_id());
         let serial = device.and_then(|device| device.serial.clone());
-        plan.detached.push(DetachedDisk { disk, owner: old.name.clone(), nodes, serial });
+        plan.detached.push(DetachedDisk {
+            disk,
+            owner: old.name.clone(),
+            nodes,
+            serial,
+            is_superseded: false,
+        });
     }
     plan.report_change(format!("disk/{list_index}"), if keeps_data { "detach" } else { "remove" });
     Ok(())

@@ -53,6 +53,8 @@ pub(crate) enum NoTarget {
     NoCandidate,
     #[error("its secondary node {node} is not in service; give it another with `replace-disks`")]
     Secondary { node: String },
+    #[error("its replica is on node {node}, which cannot take it; name another node with `move`")]
+    Replica { node: String },
     #[error("too little disk space on {nodes}")]
     DiskSpace { nodes: String },
     #[error("{reasons}")]
@@ -109,7 +111,8 @@ impl<'a> Capacity<'a> {
     ) -> Result<Choice<'a>, NoTarget> {
         let index =
             instance_index(&self.cluster.description, instance).map_err(NoTarget::Internal)?;
-        let targets = self.find_targets(instance, eligible)?;
+        let is_mirrored = self.layout.placement(index).secondary.is_some();
+        let targets = self.find_targets(instance, is_mirrored, eligible)?;
         let find = |force| {
             find_new_primary(&self.cluster, &self.layout, index, &targets, force)
                 .map_err(failures_of)
@@ -141,8 +144,14 @@ impl<'a> Capacity<'a> {
     fn find_targets(
         &self,
         instance: &Instance,
+        is_mirrored: bool,
         eligible: &dyn Fn(&Node) -> bool,
     ) -> Result<Vec<NodeIdx>, NoTarget> {
+        if let Some(replica) = instance.replica_node().filter(|_| is_mirrored) {
+            let host = self.hosts.get(&replica).filter(|host| eligible(host.node));
+            let node = self.state.name_of_node(replica);
+            return Ok(vec![host.ok_or(NoTarget::Replica { node })?.index]);
+        }
         if let Some(secondary) = instance.secondary {
             let host = self.hosts.get(&secondary).filter(|host| eligible(host.node));
             let node = self.state.name_of_node(secondary);
@@ -201,7 +210,9 @@ impl<'a> Capacity<'a> {
             let memory_mib = instance.beparams.apply_to(&config.beparams).maxmem;
             host.free_memory_mib = host.free_memory_mib.saturating_sub(memory_mib.into());
         }
-        host.taken_disk_mib += local_disk_mib(instance);
+        if instance.replica_node() != Some(host.node.uuid) {
+            host.taken_disk_mib += local_disk_mib(instance);
+        }
         Ok(Choice { node: host.node, conflict: conflict.map(str::to_owned) })
     }
 }

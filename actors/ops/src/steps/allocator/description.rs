@@ -80,6 +80,9 @@ pub(super) fn describe_with_online<'a>(
             .map(|disk| (disk.size, disk.location.spindles()));
         let planned = instance.planned_disks().filter(|disk| !disk.is_firmware());
         let sizes = sizes.chain(planned.map(|disk| (disk.size, disk.spindles)));
+        // Like a secondary node, that of a replica has the disks, and must have room for the guest.
+        let replica = usable_replica_node(state, instance, is_online).map(|node| node.uuid);
+        let template = if replica.is_some() { DiskTemplate::Drbd } else { *disk_template };
         let status = match instance.admin_state {
             AdminState::Up => described::InstanceStatus::Running,
             _ => described::InstanceStatus::AdminDown,
@@ -93,8 +96,8 @@ pub(super) fn describe_with_online<'a>(
                 .collect(),
             is_forthcoming: instance.forthcoming.is_some(),
             primary: position(instance.primary)?,
-            secondary: instance.secondary.and_then(position),
-            ..describe_new_instance(cluster, name, beparams, sizes, *disk_template, tags)
+            secondary: instance.secondary.or(replica).and_then(position),
+            ..describe_new_instance(cluster, name, beparams, sizes, template, tags)
         })
     };
     described::Description {
@@ -104,6 +107,16 @@ pub(super) fn describe_with_online<'a>(
         tags: cluster.tags.clone(),
         policy: to_ratio_policy(&policy(None)),
     }
+}
+
+/// The node of the instance's asynchronous replica, if it `is_usable` and in the same group.
+pub(super) fn usable_replica_node<'a>(
+    state: &'a ClusterState,
+    instance: &Instance,
+    is_usable: &dyn Fn(&Node) -> bool,
+) -> Option<&'a Node> {
+    let node = state.nodes.get(&instance.replica_node()?)?;
+    (is_usable(node) && state.group_of(instance.primary) == Some(node.group)).then_some(node)
 }
 
 /// Whether the instance's admin state is up.

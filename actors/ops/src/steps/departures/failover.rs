@@ -42,7 +42,7 @@ pub fn choose_failover_targets(
         let group = state.group_of(instance.primary);
         let is_eligible = |node: &Node| Some(node.group) == group && node.fencing.absence.is_none();
         if let Ok(choice) = capacity.place(instance, &is_eligible, true)
-            && instance.secondary.is_none()
+            && instance.standby_node().is_none()
         {
             targets.insert(&instance.name, &choice.node.name);
         }

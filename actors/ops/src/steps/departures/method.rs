@@ -11,6 +11,7 @@ use gantry_model::rpc::report::{GuestReport, NodeInfo};
 use gantry_model::tasks::TaskKind;
 use gantry_model::workflows::{MoveMethod, StopPolicy};
 
+use crate::async_replica::switchover;
 use crate::instance::snapshots::copy::{self, SnapshotObstacle};
 use crate::steps::guest;
 use crate::steps::live_copy;
@@ -84,6 +85,8 @@ pub(super) fn is_on_dead_node(state: &ClusterState, instance: &Instance) -> bool
 pub(super) enum Obstacle {
     #[error("its disks exist only on its node, which is offline")]
     LostDisks,
+    #[error("{0}; `gnt-instance failover --ignore-consistency` uses it")]
+    ReplicaLoss(String),
     #[error("its disks are local, and are not to be copied")]
     CopyAvoided,
     #[error(transparent)]
@@ -137,8 +140,14 @@ fn check_can_copy(
     stops: StopPolicy,
     instance: &Instance,
 ) -> Result<(), Obstacle> {
-    if is_on_dead_node(state, instance) {
-        Err(Obstacle::LostDisks)
+    if let Some(node) = state.nodes.get(&instance.primary).filter(|node| node.offline) {
+        if state.is_replica_loss_allowed(instance, node.mtime) {
+            return Ok(());
+        }
+        let loss = state.describe_replica_loss(instance, node.mtime);
+        Err(loss.map_or(Obstacle::LostDisks, Obstacle::ReplicaLoss))
+    } else if instance.replica_node().is_some_and(|node| switchover::applies(instance, node)) {
+        Ok(())
     } else if stops == StopPolicy::AvoidCopies {
         Err(Obstacle::CopyAvoided)
     } else if let Some(obstacle) = copy::find_obstacle(instance, instance.disk_template) {

@@ -23,7 +23,7 @@ pub(crate) fn move_opcode(
     let instance_name = instance.name.clone();
     let target = planned.target.clone();
     let is_live = planned.method == MoveMethod::Live;
-    if planned.copies_disks {
+    if planned.copies_disks && !is_on_dead_node(state, instance) {
         return OpCode::from(InstanceMove {
             instance_name,
             target_node: target,
@@ -62,7 +62,7 @@ pub(crate) fn estimate_duration(
     let (Departure::Moves(planned), Some(cluster)) = (departure, &state.cluster) else {
         return Millis(0);
     };
-    let n_copies = 1 + instance.snapshots.len() as u64;
+    let n_copies = u64::from(!planned.uses_replica) + instance.snapshots.len() as u64;
     let mut seconds = 1 + (n_copies * local_disk_mib(instance)).div_ceil(ASSUMED_BANDWIDTH);
     if planned.method == MoveMethod::Live {
         let bandwidth = match cluster.hvparams_of(instance).get("migration_bandwidth") {

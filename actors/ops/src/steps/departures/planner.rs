@@ -10,6 +10,7 @@ use gantry_model::workflows::{Departure, DepartureRules, GuestMove, MoveMethod, 
 use super::method::{
     Reports, describe_newest_backup, find_method, has_local_disks, is_on_dead_node,
 };
+use crate::async_replica::switchover;
 use crate::steps::allocator::capacity::Capacity;
 use crate::steps::{cdrom, guest};
 
@@ -24,7 +25,8 @@ pub(crate) struct Planner<'a> {
 /// Running guests come first, and among them those that can only go to their secondary node.
 /// Otherwise the order stays as it is.
 pub(crate) fn sort_for_planning(state: &ClusterState, instances: &mut [&Instance]) {
-    instances.sort_by_key(|instance| (!state.should_run(instance), instance.secondary.is_none()));
+    instances
+        .sort_by_key(|instance| (!state.should_run(instance), instance.standby_node().is_none()));
 }
 
 impl<'a> Planner<'a> {
@@ -80,7 +82,15 @@ impl<'a> Planner<'a> {
             if matches!(method, MoveMethod::Start | MoveMethod::Restart { .. }) {
                 check_isos(self.state, instance, &target).map_err(|fault| fault.message)?;
             }
-            Ok(GuestMove { target, method, copies_disks: has_local_disks(instance), conflict })
+            let node = self.state.node_by_name(&target);
+            let uses_replica = node.is_some_and(|node| switchover::applies(instance, node.uuid));
+            Ok(GuestMove {
+                target,
+                method,
+                copies_disks: has_local_disks(instance),
+                uses_replica,
+                conflict,
+            })
         });
         let can_stop = self.rules.stops != StopPolicy::Never
             && !is_on_dead_node(self.state, instance)

@@ -5,6 +5,7 @@
 //! which keeps both sets identical.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::BackupId;
 use gantry_model::config::disks::{DiskKind, Reach};
 use gantry_model::config::{GuestSpec, Instance, Node};
 use gantry_model::errors::Fault;
@@ -81,11 +82,12 @@ pub(crate) fn check(
 }
 
 /// Returns the steps from the creation of the copies until the guest has left the original disks.
-/// `assign` is the step that updates the configuration.
+/// The steps `assign` update the configuration. `checkpoint` is set if the copies are a replica.
 pub(crate) fn steps(
     plan: &Migration,
     new: &Instance,
-    assign: Step,
+    checkpoint: Option<BackupId>,
+    assign: Vec<Step>,
     done: &[StepRecord],
 ) -> Vec<Step> {
     let Migration { instance, source, target, spec, .. } = plan;
@@ -99,13 +101,14 @@ pub(crate) fn steps(
         node: target.uuid,
         address: target.bulk_address_for(source),
         epoch: spec.epoch,
+        checkpoint,
     };
     script.add_all(copies.steps(Some(&receiver), done).into_iter().filter(|_| is_needed(instance)));
     send_memory(plan, &mut script, done);
     if is_needed(instance) {
         script.add(Step::new("check that the guest has arrived", copies.call(CopyStage::Arrive)));
     }
-    script.add(assign);
+    script.add_all(assign);
     let name = format!("resume instance {} on node {}", instance.name, target.name);
     let resume_action = StepAction::call(target.uuid, plan.resume_call(spec.epoch));
     let has_failed =
