@@ -162,7 +162,7 @@ impl ClusterActor {
     }
 
     /// Tells a job's actor that its record has changed.
-    fn notify_job_actor(&self, job: JobId) {
+    pub(super) fn notify_job_actor(&self, job: JobId) {
         if !self.scheduler.is_running(job) {
             return;
         }

@@ -28,6 +28,7 @@ mod queries;
 mod query_pool;
 mod queue;
 mod replicas;
+mod replication_rounds;
 mod reports;
 mod repositories;
 mod san_lock;
@@ -380,6 +381,7 @@ impl Actor for ClusterActor {
         self.watch_instances(ctx);
         self.watch_health(Default::default(), std::time::Duration::ZERO, ctx);
         self.run_backup_rounds(Default::default(), ctx);
+        self.run_replication_rounds(ctx);
         self.start_level_upgrades(ctx);
         self.start_jobs(ctx);
     }

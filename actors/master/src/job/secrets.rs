@@ -109,6 +109,9 @@ pub(crate) async fn unseal_call(context: &MasterContext, call: &mut NodeCall) ->
     let key = unseal_for_node(context, &mut call.repository).await?;
     match &mut call.action {
         BackupAction::Create(new) => key.sign(&mut new.description, &new.name, new.id),
+        BackupAction::Copy { from } => {
+            unseal_for_node(context, from).await?;
+        }
         BackupAction::ChangeKey(new) => {
             let new_key = unseal_key(context, new).await?;
             if new_key.node_key() == key.node_key() {
