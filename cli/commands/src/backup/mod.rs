@@ -1,6 +1,7 @@
 //! The `gantry backup` commands, also available as `gnt-backup`.
 
 mod catalog;
+mod copy;
 mod create;
 mod drill;
 mod export;
@@ -30,6 +31,7 @@ pub(crate) enum BackupCommand {
     RestoreDisks(restore_disks::Args),
     Extract(extract::Args),
     Verify(verify::Args),
+    Copy(copy::Args),
     Drill(drill::Args),
     /// Keep a backup, whatever the repository's rules say
     ///
@@ -62,6 +64,7 @@ impl BackupCommand {
             Self::RestoreDisks(args) => restore_disks::run(ctx, args).await,
             Self::Extract(args) => extract::run(ctx, args).await,
             Self::Verify(args) => verify::run(ctx, args).await,
+            Self::Copy(args) => copy::run(ctx, args).await,
             Self::Drill(args) => drill::run(ctx, args).await,
             Self::Protect(args) => protect::run(ctx, args, true).await,
             Self::Unprotect(args) => protect::run(ctx, args, false).await,

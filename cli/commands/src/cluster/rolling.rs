@@ -151,6 +151,7 @@ fn is_notable(planned: &PlannedDeparture) -> bool {
         Departure::Moves(GuestMove {
             method: MoveMethod::Live,
             copies_disks: false,
+            uses_replica: false,
             conflict: None,
             ..
         })

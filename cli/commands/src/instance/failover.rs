@@ -37,7 +37,8 @@ pub(crate) struct Args {
     shutdown_timeout: Millis,
     /// Target node
     ///
-    /// This only works if all nodes share the disks. By default, an allocator chooses the node.
+    /// This only works if all nodes share the disks. By default, an allocator chooses the node, or
+    /// the instance goes to its secondary node or its replica.
     #[arg(short = 'n', long, value_name = "NODE")]
     target_node: Option<NodeName>,
     /// Move the instance even if this violates the instance policy
@@ -69,8 +70,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         )];
         if args.ignore_consistency {
             questions.push(format!(
-                "To failover instance {name}, the source node must be marked offline first. Is \
-                 this already the case?"
+                "Writes that the target's copy lacks will be lost; --plan shows since when. To \
+                 failover instance {name}, the source node must be marked offline first. Is this \
+                 already the case?"
             ));
         }
         for question in questions {

@@ -305,10 +305,13 @@ fn nodes_info(instance: &InstanceDetails) -> Info {
     });
     let primary = &instance.primary;
     let group = format!("{} (UUID {})", primary.group, primary.group_uuid);
-    Info::List(vec![
+    let mut nodes = vec![
         Info::map(vec![("primary", Info::text(&primary.name)), ("group", Info::text(group))]),
         Info::map(vec![("secondaries", Info::text(secondary.unwrap_or_default()))]),
-    ])
+    ];
+    let replica = instance.replica.iter().map(|replica| Info::text(&replica.node));
+    nodes.extend(replica.map(|node| Info::map(vec![("replica", node)])));
+    Info::List(nodes)
 }
 
 /// Returns all backend parameters, plus `memory`, which Ganeti shows as an alias of `maxmem`.

@@ -12,6 +12,7 @@ mod deactivate_disks;
 
 mod disk_info;
 mod display;
+mod drop_old_disks;
 mod failover;
 pub(crate) mod gantry;
 mod grow_disk;
@@ -31,6 +32,7 @@ mod remove;
 mod remove_snapshot;
 mod rename;
 mod replace_disks;
+mod replicate;
 mod resolve_split_brain;
 mod revert_snapshot;
 mod selection;
@@ -77,6 +79,8 @@ pub(crate) enum InstanceCommand {
     ListSnapshots(list_snapshots::Args),
     RevertSnapshot(revert_snapshot::Args),
     RemoveSnapshot(remove_snapshot::Args),
+    Replicate(replicate::Args),
+    DropOldDisks(drop_old_disks::Args),
     Failover(failover::Args),
     Migrate(migrate::Args),
     ChangeGroup(change_group::Args),
@@ -114,6 +118,8 @@ impl InstanceCommand {
             Self::ListSnapshots(args) => list_snapshots::run(ctx, args).await,
             Self::RevertSnapshot(args) => revert_snapshot::run(ctx, args).await,
             Self::RemoveSnapshot(args) => remove_snapshot::run(ctx, args).await,
+            Self::Replicate(args) => replicate::run(ctx, args).await,
+            Self::DropOldDisks(args) => drop_old_disks::run(ctx, args).await,
             Self::Failover(args) => failover::run(ctx, args).await,
             Self::Migrate(args) => migrate::run(ctx, args).await,
             Self::Remove(args) => remove::run(ctx, args).await,

@@ -20,6 +20,7 @@ use gantry_model::opcodes::{
 use gantry_model::query::Resource;
 
 use super::many::submit_for_each;
+use super::replicate::ReplicaArgs;
 use super::selection::{InstanceSelectionArgs, Target};
 use crate::os::hidden_parameters::parse_private_changes;
 use crate::os::parameters::parse_os_changes;
@@ -147,6 +148,8 @@ pub(crate) struct Args {
     #[command(flatten)]
     settings: super::settings::InstanceSettingsArgs,
     #[command(flatten)]
+    replica: ReplicaArgs,
+    #[command(flatten)]
     job: JobArgs,
 }
 
@@ -196,6 +199,9 @@ fn build_opcode(
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let job = args.job;
+    if args.replica.is_given() {
+        return modify_replica(ctx, args).await;
+    }
     let opcode = |name: InstanceName| match build_opcode(args.clone(), name)? {
         op if op.changes_nothing() => {
             Err(CommandError::argument("Please give at least one of the parameters."))
@@ -230,4 +236,19 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let request = ctx.request(op, &job.op_options());
     run_modify(ctx, &format!("instance {name}"), request, job.submit).await
+}
+
+async fn modify_replica(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let name = match args.names.as_slice() {
+        [name] if !args.tags && !args.filter => name,
+        _ => return Err(CommandError::argument("replicas are set for one instance at a time")),
+    };
+    let name =
+        InstanceName::new(name).map_err(|error| CommandError::argument(error.to_string()))?;
+    if !build_opcode(args.clone(), name.clone())?.changes_nothing() {
+        return Err(CommandError::argument(
+            "--replicate-to, --every and --max-loss cannot be combined with other changes",
+        ));
+    }
+    args.replica.apply(ctx, name, args.force, args.job).await
 }

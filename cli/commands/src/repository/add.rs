@@ -35,6 +35,11 @@ pub(crate) struct Args {
     /// File with the encryption key; a new key is written to it if it does not exist
     #[arg(long, value_name = "FILE")]
     key_file: PathBuf,
+    /// Add a read-only view of an S3 bucket at this local time, such as '2027-01-08 03:00'
+    ///
+    /// With --lock-days, this reaches the backups that somebody has removed or overwritten since.
+    #[arg(long, value_name = "TIME")]
+    as_of: Option<String>,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -74,10 +79,25 @@ pub(super) fn add_key(
     Ok(())
 }
 
+/// Returns seconds since 1970. A time without an offset is local.
+fn parse_time(ctx: &Context<'_>, text: &str) -> Result<u64, CommandError> {
+    let local = || {
+        let time: jiff::civil::DateTime = text.parse().ok()?;
+        (ctx.io.time_zone)().to_timestamp(time).ok()
+    };
+    let time = text.parse::<jiff::Timestamp>().ok().or_else(local);
+    time.and_then(|time| time.as_second().try_into().ok()).ok_or_else(|| {
+        CommandError::argument(
+            "--as-of must be a time such as '2027-01-08 03:00' or 2027-01-08T02:00:00Z",
+        )
+    })
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     RepositoryLocation::parse(&args.place)
         .map_err(|error| CommandError::argument(error.to_string()))?;
     let mut op = args.settings.into_opcode(args.name)?;
+    op.as_of = args.as_of.map(|text| parse_time(ctx, &text)).transpose()?;
     let path = args.key_file.as_path();
     let is_new = !path.exists();
     add_key(&mut op, "--key-file", path, args.job.takes_effect())?;

@@ -68,6 +68,14 @@ fn drills_cell(row: &Row) -> Cell {
     Cell::Value(json!(parts.join(" ")))
 }
 
+fn protection_cell(row: &Row) -> Cell {
+    let Repository { copy_of, lock_days, as_of, .. } = &row.repository;
+    let mut parts = Vec::from_iter(copy_of.as_ref().map(|source| format!("copy-of={source}")));
+    parts.extend((*lock_days > 0).then(|| format!("lock-days={lock_days}")));
+    parts.extend(as_of.map(|at| format!("as-of={}", at.to_rfc3339())));
+    Cell::Value(if parts.is_empty() { json!("none") } else { json!(parts.join(",")) })
+}
+
 const COLUMNS: &[Column<Row>] = &[
     column!("name", "Repository", Text, |row| Cell::Value(json!(row.repository.name))),
     column!("place", "Place", Text, |row| Cell::Value(json!(row.repository.place))),
@@ -77,6 +85,7 @@ const COLUMNS: &[Column<Row>] = &[
     column!("tag", "Tag", Text, tag_cell),
     column!("keep", "Keep", Text, retention_cell),
     column!("drills", "Drills", Text, drills_cell),
+    column!("protection", "Protection", Text, protection_cell),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -43,6 +43,16 @@ pub(super) struct Settings {
     /// Keep the last backup of each of N months
     #[arg(long, value_name = "N")]
     keep_monthly: Option<u32>,
+    /// Make the schedule copy the backups of this repository instead of making new ones, or none
+    #[arg(long, value_name = "NAME")]
+    copy_of: Option<String>,
+    /// Lock the objects of an S3 bucket, so that anything removed stays readable for N days
+    ///
+    /// The bucket must have object lock. Nobody can shorten a lock, not even its owner. `gantry
+    /// repository add --as-of` reads the repository as it was. N is at most 3660, and 0 stops
+    /// locking.
+    #[arg(long, value_name = "N")]
+    lock_days: Option<u32>,
     /// Run restore drills at these times, in the form of --schedule
     #[arg(long, value_name = "SCHEDULE")]
     drill_schedule: Option<String>,
@@ -117,6 +127,9 @@ impl Settings {
             drill_pattern: self.drill_pattern,
             drill_timeout: self.drill_timeout.map(Seconds),
             drill_disk_template: self.drill_disk_template,
+            copy_of: self.copy_of,
+            lock_days: self.lock_days,
+            as_of: None,
         })
     }
 }

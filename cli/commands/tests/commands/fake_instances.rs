@@ -73,6 +73,7 @@ fn details(row: &Value) -> InstanceDetails {
         "nics": Vec::from_iter(indexes("nic.macs").map(nic)),
         "disks": Vec::from_iter(indexes("disk.sizes").map(disk)),
         "disk_template": row["disk_template"], "snapshots": [], "observed": observed,
+        "has_old_disks": false,
     });
     from_value(details).expect("the details of an instance")
 }

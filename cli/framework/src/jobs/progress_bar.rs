@@ -215,6 +215,7 @@ fn describe(activity: Activity) -> String {
         Activity::Copy { disk } => format!("Copying disk {disk}"),
         Activity::Resync { disk } => format!("Syncing disk {disk}"),
         Activity::Dump { disk } => format!("Transferring disk {disk}"),
+        Activity::Replication => "Updating the replica".to_owned(),
         Activity::LiveCopy => "Copying disks".to_owned(),
         Activity::Compare => "Comparing disks".to_owned(),
         Activity::Migration => "Migrating memory".to_owned(),

@@ -3,6 +3,7 @@
 //! A change has the internal name of a field and two JSON values, because it can concern any field
 //! of any object.
 
+use gantry_model::config::async_replica::format_interval;
 use gantry_model::config::running::PendingChange;
 use gantry_model::jobs::plan::PlannedChange;
 use gantry_model::units::{MiB, Millis, Timestamp};
@@ -32,10 +33,12 @@ const GROUPS: &[&str] = &["be", "beparams", "hv", "hvparams", "kvm", "settings"]
 
 const NAMES: &[(&str, &str)] = &[
     ("admin_state", "wanted state"),
+    ("async_replica", "replica"),
     ("cdrom_image_path", "CD"),
     ("disks", "disk"),
     ("ip", "IPv4 address"),
     ("ip6", "IPv6 address"),
+    ("loss_max", "max. loss"),
     ("mac", "MAC address"),
     ("maxmem", "memory"),
     ("minmem", "minimum memory"),
@@ -153,7 +156,8 @@ fn compare(path: &[&str], before: &Value, after: &Value) -> Vec<String> {
 fn is_bookkeeping(path: &[&str]) -> bool {
     // An OS chooses the names of its parameters.
     let mut own_fields = path.iter().take_while(|part| !part.starts_with("osparams"));
-    own_fields.any(|part| BOOKKEEPING.contains(part)) || matches!(path, ["snapshots", _, "state"])
+    own_fields.any(|part| BOOKKEEPING.contains(part))
+        || matches!(path, ["snapshots", _, "state"] | ["async_replica", "disks", ..])
 }
 
 fn describe_step(path: &[&str], before: &Value, after: &Value) -> String {
@@ -176,7 +180,8 @@ fn compare_tags(old: &[Value], new: &[Value]) -> Vec<String> {
 fn compare_items(path: &[&str], old: &[Value], new: &[Value]) -> Vec<String> {
     let identify = |items: &[Value]| -> Vec<Value> {
         let identity = |(index, item): (usize, &Value)| {
-            let keys = [&item["uuid"], &item["name"]];
+            // The copy of a disk has a new UUID, and the first one as its origin.
+            let keys = [&item["origin"], &item["uuid"], &item["name"]];
             keys.into_iter().find(|key| !key.is_null()).cloned().unwrap_or(index.into())
         };
         items.iter().enumerate().map(identity).collect()
@@ -233,6 +238,7 @@ fn describe_scalar(path: &[&str], text: &str) -> String {
         (_, Ok(millis)) if path.ends_with(&["watcher_pause", "time"]) => {
             format!("{} s", Millis(millis).seconds())
         }
+        (_, Ok(millis)) if path.starts_with(&["async_replica"]) => format_interval(Millis(millis)),
         (_, Ok(micros)) if micros > EARLIEST_TIME.0 => Timestamp(micros).to_utc_text(),
         ("admin_state", _) if text.eq_ignore_ascii_case("up") => "running".to_owned(),
         ("admin_state", _) if text.eq_ignore_ascii_case("down") => "stopped".to_owned(),
@@ -279,6 +285,18 @@ mod tests {
         let [first, second] = [json!({"uuid": "a", "size": 1024}), json!({"uuid": "b", "size": 8})];
         let lines = describe("disks", json!([first, second]), json!([second]));
         assert_eq!(lines, ["disk 0 (1 GiB) is removed"]);
+    }
+
+    #[test]
+    fn a_disk_that_moves_is_neither_removed_nor_added() {
+        let [old, copy] = [json!({"uuid": "a"}), json!({"uuid": "b", "origin": "a"})];
+        assert_eq!(describe("disks", json!([old]), json!([copy])), [""; 0]);
+    }
+
+    #[test]
+    fn a_replica_is_described_without_its_volumes() {
+        let replica = json!({"interval": 60_000, "disks": [{"uuid": "a"}]});
+        assert_eq!(describe("async_replica", Value::Null, replica), ["replica interval set to 1m"]);
     }
 
     #[test]

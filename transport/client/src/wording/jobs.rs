@@ -3,6 +3,7 @@
 /// The name of the opcode's object follows each phrase.
 const PHRASES: &[(&str, &str)] = &[
     ("BACKUP_CATALOG", "List backups"),
+    ("BACKUP_COPY", "Copy backups to"),
     ("BACKUP_CREATE", "Back up instance"),
     ("BACKUP_DRILL", "Test the backup of"),
     ("BACKUP_EXPORT", "Export instance"),
@@ -48,6 +49,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("INSTANCE_CONSOLE", "Find the console of"),
     ("INSTANCE_CREATE", "Create instance"),
     ("INSTANCE_DEACTIVATE_DISKS", "Deactivate the disks of"),
+    ("INSTANCE_DROP_OLD_DISKS", "Delete the old disks of"),
     ("INSTANCE_FAILOVER", "Fail over instance"),
     ("INSTANCE_GROW_DISK", "Grow a disk of"),
     ("INSTANCE_HAND_OVER", "Hand over instance"),
@@ -64,9 +66,11 @@ const PHRASES: &[(&str, &str)] = &[
     ("INSTANCE_REMOVE_SNAPSHOT", "Remove a snapshot of"),
     ("INSTANCE_RENAME", "Rename instance"),
     ("INSTANCE_REPLACE_DISKS", "Replace replicas of"),
+    ("INSTANCE_REPLICATE", "Update the replica of"),
     ("INSTANCE_RESOLVE_SPLIT_BRAIN", "Resolve the split brain of"),
     ("INSTANCE_REVERT_SNAPSHOT", "Revert to a snapshot of"),
     ("INSTANCE_SET_PARAMS", "Change instance"),
+    ("INSTANCE_SET_REPLICA", "Change the replica of"),
     ("INSTANCE_SHUTDOWN", "Stop instance"),
     ("INSTANCE_STARTUP", "Start instance"),
     ("INSTANCE_TAKE_SNAPSHOT", "Take a snapshot of"),

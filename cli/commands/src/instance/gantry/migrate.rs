@@ -16,8 +16,8 @@ use crate::instance::{migrate, r#move};
 /// Move an instance to another node, without stopping it
 ///
 /// A running guest only pauses for a moment at the end. Local disks are copied while it runs; for
-/// that, name the node. A stopped instance moves and stays stopped. `gantry job cancel` stops a
-/// migration, and the instance stays on its node.
+/// that, name the node, unless they have a replica. A stopped instance moves and stays stopped.
+/// `gantry job cancel` stops a migration, and the instance stays on its node.
 ///
 /// Example: gantry instance migrate web1 node2
 ///
@@ -42,6 +42,7 @@ struct Movable {
     admin_state: AdminState,
     status: Option<InstanceStatus>,
     disk_template: DiskTemplate,
+    replica_node: Option<NodeName>,
 }
 
 impl View for Movable {
@@ -67,7 +68,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if let Some(option) = find_option_for_shared_disks(&migration) {
         return Err(CommandError::argument(format!("{option} does not work with local disks")));
     }
-    let Some(node) = migration.target_node else {
+    let Some(node) = migration.target_node.or(instance.replica_node) else {
         let error = CommandError::argument(format!("{name} has local disks, so name its new node"));
         return Err(error.hint(format!("run `gantry instance migrate {name} NODE`")));
     };

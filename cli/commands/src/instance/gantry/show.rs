@@ -10,7 +10,7 @@ use gantry_model::messages::{DiskDetails, InstanceDetails, NicDetails, os_label}
 use gantry_model::params::ParamRef;
 use gantry_model::units::MiB;
 
-use crate::instance::info;
+use crate::instance::{info, replicate};
 
 /// Show the state, the hardware and the addresses of instances
 ///
@@ -64,6 +64,8 @@ fn describe_state(ctx: &Context<'_>, instance: &InstanceDetails) -> Vec<Fact> {
     facts.extend(pending.map(|text| fact("After a restart", text)));
     facts.push(fact("Node", &instance.primary.name));
     facts.extend(instance.secondary.iter().map(|node| fact("Secondary node", &node.name)));
+    let replica = instance.replica.iter().map(|replica| replicate::describe(ctx, replica));
+    facts.extend(replica.map(|text| fact("Replica", text)));
     facts.extend(os_label(&instance.os, &instance.osparams).map(|os| fact("OS", os)));
     facts
 }
