@@ -95,6 +95,17 @@ class Instances(ClusterTestCase):
         self.api.run_job("POST /3/instances/mirrored/replace-disks", {"secondary_node": "node3.demo"})
         self.assert_fields(self.api.get("/3/instances/mirrored"), secondary_node="node3.demo")
 
+    def test_a_failover_takes_the_content_to_the_replica(self):
+        self.api.create_with_disk("local", disk_template="file", os="image:base", start=False)
+        self.api.run_job("PATCH /3/instances/local/replica", {"node": "node3.demo", "interval_s": 3600})
+        self.api.run_job("POST /3/instances/local/replicate")
+        self.assert_fields(self.api.get("/3/instances/local")["replica"], node="node3.demo", is_current=True)
+        self.write_disk("local", "latest")
+        self.api.run_job("POST /3/instances/local/failover")
+        self.assertEqual((self.api.get("/3/instances/local")["node"], self.read_disk("local")), ("node3.demo", "latest"))
+        self.api.run_job("DELETE /3/instances/local/replica")
+        self.assertIsNone(self.api.get("/3/instances/local")["replica"])
+
     def create_with_snapshot(self, name):
         self.api.create_with_disk(name, os="image:base", start=False)
         self.api.run_job(f"POST /3/instances/{name}/snapshots", {"name": "before"})

@@ -44,6 +44,7 @@ class InvalidInput(ClusterTestCase):
         ])
         self.check("PATCH /3/instances/web/disks/0", {}, [("/size_mib", 2), ("/size_mib", 2_000_000_000)])
         self.check("POST /3/instances/web/disks", {"size_mib": 4}, [("/name", "7")])
+        self.check("PATCH /3/instances/web/replica", {"node": "node3.demo"}, [("/max_loss_s", 10**9)])
         for verb, pointer, value in [
             ("disks", "/size_mib", 0), ("interfaces", "/network", "missing"), ("snapshots", "/name", "a/b"),
             ("migrate", "/node", "missing"), ("failover", "/node", "missing"), ("rename", "/name", ""),

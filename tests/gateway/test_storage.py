@@ -122,3 +122,15 @@ class Backups(ClusterTestCase):
         self.api.run_job("POST /3/repositories/vault/verify")
         [repository] = self.api.items("/3/repositories")
         self.assertEqual((bool(repository["last_verified"]), repository["damaged_backups"]), (True, 0))
+
+
+class Copies(ClusterTestCase):
+    def test_a_copy_gets_the_backups_of_its_source(self):
+        for name in ["vault", "offsite"]:
+            self.add_repository(name)
+        self.api.run_job("PATCH /3/repositories/offsite", {"copy_of": "vault"})
+        self.api.create_with_disk("copied", start=False)
+        self.api.run_job("POST /3/instances/copied/backups")
+        self.api.run_job("POST /3/repositories/offsite/copy")
+        original, copy = (self.api.column(f"/3/repositories/{name}/backups", "id") for name in ["vault", "offsite"])
+        self.assertEqual((len(original), copy), (1, original))

@@ -20,6 +20,13 @@ pub struct Repository {
     pub drill_schedule: Option<String>,
     /// A guest has booted when its serial console matches this, or else when its agent answers.
     pub drill_pattern: Option<String>,
+    /// The repository whose backups the schedule copies to this one.
+    pub copy_of: Option<String>,
+    pub last_copied: Option<Time>,
+    /// For how many days S3's object lock keeps what is removed or replaced; 0 without locks.
+    pub lock_days: u32,
+    /// Set for a read-only view of the bucket at this time.
+    pub as_of: Option<Time>,
     pub last_verified: Option<Time>,
     pub damaged_backups: usize,
 }
@@ -50,6 +57,8 @@ pub struct NewRepository {
     pub secret_key: Option<String>,
     /// For S3.
     pub region: Option<String>,
+    /// For S3: adds a read-only view of the bucket at this time.
+    pub as_of: Option<Time>,
     #[serde(default)]
     pub settings: RepositoryPatch,
 }
@@ -69,6 +78,11 @@ pub struct RepositoryPatch {
     pub drill_schedule: Option<String>,
     /// A regular expression for the serial console. An empty text means the guest agent.
     pub drill_pattern: Option<String>,
+    /// The repository whose backups the schedule copies to this one, or `none`.
+    pub copy_of: Option<String>,
+    /// For an S3 bucket with object lock: for how many days what is removed or replaced stays
+    /// readable. Nobody can shorten a lock. 0 stops locking.
+    pub lock_days: Option<u32>,
 }
 
 /// How the latest backups of an instance went.

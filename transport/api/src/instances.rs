@@ -81,6 +81,9 @@ pub struct Instance {
     pub disk_template: String,
     /// Whether a migration has to copy the disks.
     pub has_local_disks: bool,
+    pub replica: Option<crate::Replica>,
+    /// Whether a failover or a former replica has left disks on another node.
+    pub has_old_disks: bool,
     pub disks: Vec<Disk>,
     pub interfaces: Vec<Interface>,
     /// The ISO in the first CD drive: the name of an image, a path or a URL.

@@ -19,6 +19,7 @@ mod networks;
 mod nodes;
 mod notifications;
 mod plan;
+mod replicas;
 mod session;
 mod time;
 mod usage;
@@ -66,6 +67,7 @@ pub use self::notifications::{
     ReceiverPatch, Silence,
 };
 pub use self::plan::{Change, LockMode, Plan, PlannedLock, PlannedOp, PlannedStep};
+pub use self::replicas::{Replica, ReplicaPatch};
 pub use self::session::{Login, Right, Session};
 pub use self::time::Time;
 pub use self::usage::{Period, Usage, UsagePoint};

@@ -23,6 +23,7 @@ pub(crate) mod nodes;
 pub(crate) mod notifications;
 pub(crate) mod openapi;
 pub(crate) mod projects;
+pub(crate) mod replicas;
 pub(crate) mod repositories;
 pub(crate) mod session;
 pub(crate) mod snapshots;

@@ -6,7 +6,9 @@ use gantry_api as api;
 use gantry_model::config::backups::{ACCESS_KEY, KEY, Retention, SECRET_KEY};
 use gantry_model::config::drills::BootSign;
 use gantry_model::names::RepositoryName;
-use gantry_model::opcodes::{BackupPrune, BackupVerify, RepositoryRemove, RepositorySet};
+use gantry_model::opcodes::{
+    BackupCopy, BackupPrune, BackupVerify, RepositoryRemove, RepositorySet,
+};
 
 use crate::call::Call;
 use crate::response::ApiResult;
@@ -32,6 +34,10 @@ pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Repository>> {
                 BootSign::Agent => None,
                 BootSign::Console(pattern) => Some(pattern),
             },
+            copy_of: repository.copy_of.map(String::from),
+            last_copied: tasks.copy.last_success.map(views::time),
+            lock_days: repository.lock_days,
+            as_of: repository.as_of.map(views::time),
             last_verified: tasks.last_verified.map(views::time),
             damaged_backups: tasks.damaged.len(),
         }
@@ -61,6 +67,7 @@ pub(crate) async fn create(_: Arc<Call>, new: api::NewRepository) -> Opcodes {
         place: Some(new.location),
         secrets: secrets.into(),
         region: new.region,
+        as_of: new.as_of.map(|at| u64::try_from(at.0.as_second()).unwrap_or_default()),
         ..to_opcode(parse("/name", &new.name)?, new.settings)
     })
 }
@@ -88,6 +95,9 @@ fn to_opcode(name: RepositoryName, patch: api::RepositoryPatch) -> RepositorySet
         drill_pattern: patch.drill_pattern,
         drill_timeout: None,
         drill_disk_template: None,
+        copy_of: patch.copy_of,
+        lock_days: patch.lock_days,
+        as_of: None,
     }
 }
 
@@ -110,4 +120,8 @@ pub(crate) async fn prune(call: Arc<Call>, _: NoBody) -> Opcodes {
         backups: Vec::new(),
         scheduled: false,
     })
+}
+
+pub(crate) async fn copy(call: Arc<Call>, _: NoBody) -> Opcodes {
+    one(BackupCopy { repository: call.parameter("repository_name")?, source: None })
 }

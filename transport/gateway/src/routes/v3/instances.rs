@@ -6,7 +6,7 @@ use super::{
 };
 use crate::routes::{Argument, ArgumentKind, Mode, Route, argument};
 use crate::v3::content::Content;
-use crate::v3::{console, devices, history, instances, snapshots, usage};
+use crate::v3::{console, devices, history, instances, replicas, snapshots, usage};
 
 const INSTANCE_LIST: &[Argument] = &[
     argument(
@@ -167,5 +167,22 @@ pub(super) fn snapshot_routes() -> Vec<Route> {
         )
         .summary("Remove a snapshot")
         .submits(snapshots::delete),
+    ]
+}
+
+pub(super) fn replica_routes() -> Vec<Route> {
+    vec![
+        operation("update_replica", "PATCH /3/instances/{instance_name}/replica", WRITE)
+            .summary("Add or change the replica of local disks")
+            .submits(replicas::update),
+        operation("delete_replica", "DELETE /3/instances/{instance_name}/replica", WRITE)
+            .summary("Delete the replica")
+            .submits(replicas::delete),
+        operation("replicate_instance", "POST /3/instances/{instance_name}/replicate", WRITE)
+            .summary("Update the replica now")
+            .submits(replicas::replicate),
+        operation("delete_old_disks", "DELETE /3/instances/{instance_name}/old-disks", WRITE)
+            .summary("Delete the disks that a failover has left")
+            .submits(replicas::drop_old_disks),
     ]
 }

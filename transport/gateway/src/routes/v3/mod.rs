@@ -52,6 +52,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         ("instances", instances::instance_routes()),
         ("instances", instances::instance_action_routes()),
         ("disks", instances::disk_routes()),
+        ("disks", instances::replica_routes()),
         ("interfaces", instances::interface_routes()),
         ("snapshots", instances::snapshot_routes()),
         ("backups", storage::backup_routes()),

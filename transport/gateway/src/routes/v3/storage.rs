@@ -76,6 +76,9 @@ pub(super) fn repository_routes() -> Vec<Route> {
         operation("verify_repository", "POST /3/repositories/{repository_name}/verify", WRITE)
             .summary("Read all backups")
             .submits(repositories::verify),
+        operation("copy_to_repository", "POST /3/repositories/{repository_name}/copy", WRITE)
+            .summary("Copy the new backups of its source")
+            .submits(repositories::copy),
         operation("prune_repository", "POST /3/repositories/{repository_name}/prune", WRITE)
             .summary("Remove the expired backups")
             .submits(repositories::prune),

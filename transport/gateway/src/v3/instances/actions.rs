@@ -90,9 +90,10 @@ pub(crate) async fn migrate(call: Arc<Call>, request: api::Migration) -> Opcodes
         one(InstanceMigrate { cleanup: true, target_node, ..InstanceMigrate::new(instance.name) })
     } else if is_local(instance.disk_template) {
         let missing = || ApiError::invalid("/node", "it is required, because the disks are local");
+        let replica = call.client.get_instance(call.key()).await?.replica;
         one(InstanceMove {
             instance_name: instance.name,
-            target_node: target_node.ok_or_else(missing)?,
+            target_node: target_node.or(replica.map(|replica| replica.node)).ok_or_else(missing)?,
             live: !is_stopped,
             compress: Compression::None,
             shutdown_timeout: SHUTDOWN_TIMEOUT,

@@ -17,6 +17,7 @@ use crate::call::Call;
 use crate::response::ApiResult;
 use crate::v3::content::Json;
 use crate::v3::devices::{disk_items, interface_items};
+use crate::v3::replicas::replica_item;
 use crate::v3::snapshots::snapshot_items;
 use crate::v3::usage::latest_loads;
 use crate::v3::views;
@@ -44,6 +45,8 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Instance>> {
         hypervisor: details.hypervisor.to_string(),
         disk_template: details.disk_template.to_string(),
         has_local_disks: is_local(details.disk_template),
+        replica: details.replica.as_ref().map(replica_item),
+        has_old_disks: details.has_old_disks,
         cdrom,
         pending_changes: details.observed.pending_changes.iter().map(pending_change).collect(),
         notes: details.settings.notes,
