@@ -10,7 +10,7 @@ import { commas, count, dateTime, link } from "../../format";
 import { useClusterRight } from "../../session";
 import { deleteBackup, prune, restoreAsNew, toggleProtection } from "./actions";
 import { BACKUP_COLUMNS } from "./columns";
-import { addRepository, removeRepository, schedule, verify } from "./repository-actions";
+import { addRepository, copy, removeRepository, schedule, verify } from "./repository-actions";
 
 const DETAILS: Column<Repository>[] = [
   {
@@ -98,7 +98,14 @@ export function RepositoryPage({ name, instance }: { name: string; instance?: st
         {repository && mayWrite && (
           <>
             <AdminButton action={schedule(repository)} />
-            <ActionMenu actions={[verify(name), prune(name), removeRepository(name)]} />
+            <ActionMenu
+              actions={[
+                !!repository.copy_of && copy(name),
+                verify(name),
+                prune(name),
+                removeRepository(name),
+              ]}
+            />
           </>
         )}
       </Title>
@@ -108,8 +115,13 @@ export function RepositoryPage({ name, instance }: { name: string; instance?: st
             ...Object.fromEntries(DETAILS.map(({ title, cell }) => [title, cell?.(repository)])),
             Covers:
               repository.schedule &&
+              !repository.copy_of &&
               (repository.tag ? `instances with the tag ${repository.tag}` : "all instances"),
             Drills: repository.drill_schedule,
+            "Copy of": repository.copy_of,
+            "Last copy": dateTime(repository.last_copied),
+            "Object lock": repository.lock_days > 0 && count(repository.lock_days, "day"),
+            "Read-only view as of": dateTime(repository.as_of),
           }}
         />
       )}

@@ -74,12 +74,14 @@ export const schedule = ({
   keep,
   drill_schedule,
   drill_pattern,
+  copy_of,
+  lock_days,
 }: Repository) =>
   action("update_repository", {
     verb: "Set the schedule",
     title: `Set the schedule of ${name}`,
     path: { repository_name: name },
-    values: { schedule, time_zone, tag, keep, drill_schedule, drill_pattern },
+    values: { schedule, time_zone, tag, keep, drill_schedule, drill_pattern, copy_of, lock_days },
     onlyChanges: true,
     Form: ScheduleForm,
   });
@@ -114,6 +116,19 @@ const ScheduleForm = ({ Field }: FormProps<RepositoryPatch>) => (
       hint="For drills: a regular expression, such as “login:”. Without one, the guest agent must answer."
       wide
     />
+    <Field.Text
+      name="copy_of"
+      label="Copy of the repository"
+      hint="The schedule then copies its backups instead of making new ones."
+      cleared="none"
+      placeholder="None"
+    />
+    <Field.Amount
+      name="lock_days"
+      label="Days of object lock"
+      hint="For S3. What is removed stays readable that long. Nobody can shorten a lock."
+      required
+    />
     <div className="fields narrow wide">
       {(["last", "daily", "weekly", "monthly"] as const).map((period) => (
         <Field.Amount key={period} name={`keep.${period}`} label={`Keep ${period}`} required />
@@ -129,6 +144,13 @@ export const verify = (repository_name: string) =>
   action("verify_repository", {
     verb: "Verify",
     title: `Read all backups in ${repository_name}`,
+    path: { repository_name },
+  });
+
+export const copy = (repository_name: string) =>
+  action("copy_to_repository", {
+    verb: "Copy now",
+    title: `Copy the new backups to ${repository_name}`,
     path: { repository_name },
   });
 

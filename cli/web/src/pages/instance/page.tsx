@@ -11,6 +11,7 @@ import { allows } from "../../session";
 import { InstanceHistory } from "../history";
 import { clone, makeTemplate, reinstall, remove, rename } from "../instances/lifecycle";
 import { activateDisks, failOver, migrate, replaceDisks } from "../instances/placement";
+import { dropOldDisks, removeReplica, setReplica, updateReplica } from "../instances/replica";
 import {
   canStart,
   canStop,
@@ -99,7 +100,11 @@ function Controls({ instance }: { instance: Instance }) {
           canStop(instance) && forceOff(name),
           mayManage && canStart(instance) && !!instance.cdrom && startFromCd(name),
           mayWrite && hasNode(instance) && migrate(name, instance),
-          mayWrite && !instance.has_local_disks && failOver(name),
+          mayWrite && (!instance.has_local_disks || !!instance.replica) && failOver(name),
+          mayWrite && instance.has_local_disks && setReplica(instance),
+          mayWrite && !!instance.replica && updateReplica(name),
+          mayWrite && !!instance.replica && removeReplica(name),
+          mayWrite && instance.has_old_disks && dropOldDisks(name),
           mayWrite && isMirrored && activateDisks(name),
           mayWrite && isMirrored && replaceDisks(name),
           mayWrite && clone(instance),

@@ -30,6 +30,14 @@ export function Summary({ instance }: { instance: Instance }) {
     Disks: disk_mib ? `${mib(disk_mib)}, ${instance.disk_template}` : "none",
     Node: node(instance.node),
     "Secondary node": instance.secondary_node && node(instance.secondary_node),
+    Replica: instance.replica && (
+      <>
+        {node(instance.replica.node)},{" "}
+        {instance.replica.is_current
+          ? "has all data"
+          : dateTime(instance.replica.as_of) || "incomplete"}
+      </>
+    ),
     Project: project && <a href={link("projects", project)}>{project}</a>,
     "Last backup": dateTime(instance.last_backup) || "never",
     "Last drill": dateTime(instance.last_drill),

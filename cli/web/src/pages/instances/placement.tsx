@@ -10,7 +10,7 @@ const AUTOMATIC = "Let Gantry choose";
 export function migrate(targets: Targets, instance?: InstanceItem & Partial<Instance>) {
   const description = {
     ...applyTo(targets, "Migrate"),
-    values: {},
+    values: { node: instance?.replica?.node },
     consequence: "A running guest keeps running, apart from a short pause at the end.",
   };
   // A mirrored instance can only go to its secondary node.
@@ -42,11 +42,11 @@ export const failOver = (name: string) =>
       const nodes = optional(AUTOMATIC, useTargetNodes(instance.data?.node));
       return (
         <Await loaded={instance}>
-          {({ secondary_node }) =>
-            secondary_node ? (
+          {({ secondary_node, replica }) =>
+            secondary_node || replica ? (
               <Field.Check
                 name="ignore_consistency"
-                label={`Accept the loss of writes that the replica on ${secondary_node} has missed`}
+                label={`Accept the loss of writes that the replica on ${secondary_node ?? replica?.node} has missed`}
               />
             ) : (
               <Field.Select name="node" label="Target node" wide options={nodes} />
