@@ -4,7 +4,9 @@
 //! a test ends, everything that it started is killed, including guests. Tests with many seeds, many
 //! nodes or unreliable networks belong in the simulation.
 
+mod async_replicas;
 mod backup;
+mod backup_copies;
 mod certificates;
 mod changed_blocks;
 mod client_death;
