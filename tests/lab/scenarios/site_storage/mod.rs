@@ -1,5 +1,6 @@
-//! Scenarios for Ceph, Gluster, LVM, ZFS and a SAN as sites deploy them.
+//! Scenarios for Ceph, Gluster, LVM, ZFS, a SAN and replicas as sites deploy them.
 
+mod async_replicas;
 mod ceph;
 mod gluster;
 mod lvm;
@@ -67,6 +68,13 @@ fn n_rounds() -> usize {
 struct Writer(WriteLog);
 
 impl Writer {
+    /// Follows a guest that boots from a disk which must have at least this block.
+    fn expecting(block: u64) -> Self {
+        let mut log = WriteLog::default();
+        log.record(&format!("ACK {block}"));
+        Self(log)
+    }
+
     /// Waits until the guest has acknowledged another write.
     ///
     /// # Panics
