@@ -159,6 +159,9 @@ const ACTIONS: &[(usize, Action)] = &[
     (1, deactivate_disks),
     (3, convert),
     (3, relocate),
+    (3, toggle_replica),
+    (1, replicate),
+    (4, move_to_replica),
     (1, rename),
     (1, capture),
     (1, remove_image),
@@ -414,6 +417,7 @@ fn convert(chooser: &mut Chooser<'_>) -> Option<Command> {
     let line = format!("instance modify -f -t {template} {secondary} {name}");
     let involves_drbd = [template, instance.template].contains(&"drbd");
     let command = Command::new(line, move |model| model.instance(&name).template = template)
+        .unless(instance.has_replica, "the replica of instance")
         .unless(involves_drbd && instance.is_running, "change its disk template")
         .unless(chooser.cannot_copy(instance), "change its disk template");
     Some(Command { commutes: !involves_drbd, is_live: instance.is_running, ..command })
@@ -433,7 +437,32 @@ fn relocate(chooser: &mut Chooser<'_>) -> Option<Command> {
         .unless(verb == "move --live" && chooser.cannot_copy(instance), "only KVM")
         .unless(true, "already on the node")
         .unless(true, "its primary");
-    Some(Command { is_live: !verb.contains("timeout"), ..command.commuting() })
+    let is_live = !verb.contains("timeout") || instance.has_replica;
+    Some(Command { is_live, ..command.commuting() })
+}
+
+/// A crash could fail the first round, which would leave the replica in place.
+fn toggle_replica(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.instance(Instance::has_local_disks)?;
+    let has_replica = !instance.has_replica;
+    let node = if has_replica { chooser.nodes("any") + " --every 1d" } else { "none".to_owned() };
+    let line = format!("instance modify -f --replicate-to {node} {name}");
+    let command = Command::new(line, move |model| model.instance(&name).has_replica = has_replica);
+    Some(Command { is_job: false, ..command.unless(has_replica, "choose another") })
+}
+
+fn replicate(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, _) = chooser.instance(|instance| instance.has_replica)?;
+    let command = Command::new(format!("instance replicate {name}"), |_| {});
+    Some(Command { is_live: true, ..command.commuting() })
+}
+
+fn move_to_replica(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let (name, instance) = chooser.instance(|instance| instance.has_replica)?;
+    let migrates = instance.is_running && !chooser.site.is_simulated() && chooser.rng.bool();
+    let verb = if migrates { "migrate" } else { "failover --shutdown-timeout 0" };
+    let command = Command::new(format!("instance {verb} -f {name}"), |_| {});
+    Some(Command { is_live: true, ..command.commuting() })
 }
 
 fn rename(chooser: &mut Chooser<'_>) -> Option<Command> {

@@ -13,6 +13,7 @@ pub(super) struct Instance {
     pub(super) network: Option<&'static str>,
     pub(super) is_running: bool,
     pub(super) is_in_project: bool,
+    pub(super) has_replica: bool,
 }
 
 impl Instance {
@@ -27,7 +28,8 @@ impl Instance {
 
     /// A stopped copy with this template and content.
     pub(super) fn copy(&self, template: &'static str, disks: Vec<Disk>) -> Self {
-        Self { template, disks, snapshots: BTreeMap::new(), is_running: false, ..self.clone() }
+        let Self { network, is_in_project, .. } = *self;
+        Self { template, disks, network, is_in_project, ..Self::default() }
     }
 }
 

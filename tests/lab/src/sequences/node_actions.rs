@@ -91,6 +91,11 @@ impl Run<'_> {
 
     /// The recovery must move exactly those instances whose disks another node has.
     pub(super) fn lose_node(&mut self, number: usize) -> Result<(), Problem> {
+        // The model does not know how old a replica is.
+        for (name, _) in self.model.instances.clone().iter().filter(|(_, one)| one.has_replica) {
+            self.gantry(&format!("instance modify -f --replicate-to none {name}"))?;
+            self.model.instance(name).has_replica = false;
+        }
         let node = self.site.node_name(number);
         let mut stranded = self.list_instances_on(&node)?;
         stranded.retain(|name| self.model.instances[name].has_local_disks());
