@@ -11,13 +11,12 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use serde_json::{Value, json};
-use tempfile::TempDir;
-use tokio::net::UnixListener;
+use serde_json::Value;
 
+use crate::changing_guest::ChangingGuest;
 use crate::child::{children_cpu_us, command, cpu_us};
 use crate::daemon_fixture::block_on;
-use crate::guests::{GuestCluster, IMAGE, Monitor};
+use crate::guests::GuestCluster;
 use crate::harness::{Budget, Figure, Options, time_us};
 use crate::voters_fixture::VoterCluster;
 
@@ -170,57 +169,26 @@ fn measure_first_backup(fixture: &GuestCluster, n_passes: usize) -> anyhow::Resu
 /// The running guest `web`, with a full disk and a backup of it.
 struct BackedUpGuest<'a> {
     fixture: &'a GuestCluster,
-    /// Every QEMU of the guest connects an extra monitor to this.
-    listener: UnixListener,
-    rng: fastrand::Rng,
-    mib: u64,
-    /// Holds the repository.
-    _dir: TempDir,
+    guest: ChangingGuest,
 }
 
 impl<'a> BackedUpGuest<'a> {
     fn start(fixture: &'a GuestCluster, template: &str, mib: u64) -> anyhow::Result<Self> {
-        let disk = fixture.add_instance("web", &format!("-t {template} -s {mib}M"))?;
-        let mut file = File::options().write(true).open(disk.context("no disk")?)?;
-        let mut block_data = vec![0; 1 << 20];
-        let mut rng = fastrand::Rng::with_seed(1);
-        for number in 0..mib {
-            rng.fill(&mut block_data);
-            if number == 0 {
-                block_data[..IMAGE.len()].copy_from_slice(IMAGE);
-            }
-            file.write_all(&block_data)?;
-        }
-        let dir = tempfile::tempdir_in(fixture.0.dir())?;
-        let path = dir.path().join("monitor");
-        let listener = UnixListener::bind(&path)?;
-        let extra = format!("kvm_extra=-qmp unix:{}", path.display());
-        fixture.0.run_gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
-        fixture.run("instance startup web")?;
-        add_repository(fixture, dir.path())?;
+        let guest = ChangingGuest::start(fixture, template, mib)?;
+        add_repository(fixture, guest.dir())?;
         fixture.run("backup create web")?;
-        Ok(Self { fixture, listener, rng, mib, _dir: dir })
+        Ok(Self { fixture, guest })
     }
 
-    /// Changes 1 % of the disk. Each QEMU can do that once.
     async fn change(&mut self) -> anyhow::Result<()> {
-        let mut monitor = Monitor::accept(&self.listener).await?;
-        let devices = monitor.execute("query-block", json!({})).await?;
-        let device = devices[0]["qdev"].as_str().context("no device")?;
-        for block in (99..self.mib * 256).step_by(100) {
-            let pattern = self.rng.u8(1..);
-            let line = format!("qemu-io -d {device} \"write -q -P {pattern} {} 4k\"", block * 4096);
-            let arguments = json!({ "command-line": line });
-            ensure!(monitor.execute("human-monitor-command", arguments).await? == "", "no write");
-        }
-        Ok(())
+        self.guest.change().await
     }
 
     /// Returns `field` of the latest backup, in percent of the disk.
     fn read_figure(&self, field: &str, label: String) -> anyhow::Result<Figure> {
         let rows = self.fixture.run(&format!("backup catalog --json -o {field}"))?;
         let rows: Value = serde_json::from_str(&rows)?;
-        let percent = rows[0][field].as_f64().context("no size")? * 100.0 / self.mib as f64;
+        let percent = rows[0][field].as_f64().context("no size")? * 100.0 / self.guest.mib as f64;
         ensure!(percent > 0.5, "the changes are missing");
         Ok(Figure::without_peer(label, "%", percent).with_budget(Budget::Max(3.0)))
     }

@@ -9,6 +9,7 @@
 mod against;
 mod backups;
 mod bare_voters;
+mod changing_guest;
 mod child;
 mod clone;
 mod config_write;
@@ -42,6 +43,7 @@ mod private_network;
 mod quinn_peer;
 mod remote_ask;
 mod replayed_qemu;
+mod replicas;
 mod results;
 mod scale;
 mod snapshot;
@@ -91,6 +93,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "evacuation", run: evacuation::run },
     Benchmark { name: "start_stop", run: start_stop::run },
     Benchmark { name: "backups", run: backups::run },
+    Benchmark { name: "replicas", run: replicas::run },
     Benchmark { name: "from_image", run: guests::run_from_image },
     Benchmark { name: "earlier", run: earlier::run },
     Benchmark { name: "ganeti", run: ganeti::run },
