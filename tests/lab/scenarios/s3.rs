@@ -118,7 +118,7 @@ fn a_locked_copy_outlives_everything_that_the_credentials_can_do() {
     lab.run("dd if=/dev/urandom of=$(echo local/web1/*disk0) bs=1M count=8 conv=notrunc");
     lab.run("gantry backup create -r main web1");
     lab.run("gantry backup copy offsite").assert_matches(r"Copied 1 backup\(s\), sent 8\.0 MiB");
-    lab.run("gantry backup prune -r offsite");
+    lab.run("gantry backup prune -f -r offsite");
     // A view names whole seconds.
     lab.run("at=$(($(date +%s) + 1)); until (($(date +%s) > at)); do :; done; echo $at >at");
 
