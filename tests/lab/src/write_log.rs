@@ -31,6 +31,11 @@ impl WriteLog {
         }
     }
 
+    /// Lets the next boot lack the blocks that were acknowledged after `block`.
+    pub fn accept_loss_after(&mut self, block: u64) {
+        self.last_acknowledged = self.last_acknowledged.min(block);
+    }
+
     /// The number of the last block whose write has returned.
     pub fn last_acknowledged(&self) -> u64 {
         self.last_acknowledged

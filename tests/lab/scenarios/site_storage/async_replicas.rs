@@ -45,7 +45,7 @@ impl Site {
         self.lab1.run("gantry node modify -f --offline yes lab2");
         self.lab1.assert_fails("gantry instance failover -f web1", "loses up to \\d+ seconds");
         self.lab1.run("gantry instance failover -f --ignore-consistency web1");
-        self.writer = Writer::expecting(replicated);
+        self.writer.0.accept_loss_after(replicated);
         self.writer.assert_boots(&self.lab1);
 
         self.power_on();

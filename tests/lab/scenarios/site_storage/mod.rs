@@ -68,13 +68,6 @@ fn n_rounds() -> usize {
 struct Writer(WriteLog);
 
 impl Writer {
-    /// Follows a guest that boots from a disk which must have at least this block.
-    fn expecting(block: u64) -> Self {
-        let mut log = WriteLog::default();
-        log.record(&format!("ACK {block}"));
-        Self(log)
-    }
-
     /// Waits until the guest has acknowledged another write.
     ///
     /// # Panics
