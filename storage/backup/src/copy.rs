@@ -1,6 +1,6 @@
 //! Copies backups to another repository, which has keys and rules of its own.
 //!
-//! Blobs are decrypted and stored anew, so their ids differ. A copied map has the same extents and
+//! Blobs are stored with the target's keys, and get new ids. A copied map has the same extents and
 //! the same order of blobs as its original. Any backup that both repositories have thus tells which
 //! blobs need not be read again.
 

@@ -1,7 +1,7 @@
 //! Extends the object locks of a repository.
 //!
 //! *Invariant: an object is locked for at least the lock period after it was last current.* So the
-//! repository can be read as it was at any time in that period, whoever has the credentials.
+//! repository can be read as it was at any time in that period, even after a deletion.
 //!
 //! Extending each blob with each backup would take millions of requests. Time is therefore divided
 //! into generations, and locks end one period after the end of the next generation. The first task

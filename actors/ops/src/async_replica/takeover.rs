@@ -80,7 +80,7 @@ impl Takeover {
         })
     }
 
-    /// Starts the guest anew instead, if it should run.
+    /// Boots the guest on the target instead of migrating it, if it should run.
     pub(super) fn with_start(mut self, state: &ClusterState, facts: &Facts) -> Result<Self, Fault> {
         self.is_up = state.should_run(&self.old);
         self.starts = self.is_up;

@@ -68,7 +68,7 @@ pub struct ReplicaRound {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskCopyTarget {
     pub uuid: DiskUuid,
-    /// Its size, which may exceed that of the disk. The rest is zeroed.
+    /// Its size. If the disk is smaller, the rest is zeroed.
     pub bytes: u64,
     /// Whether it can only differ in the blocks that have changed since the base.
     pub is_incremental: bool,
