@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use gantry_model::config::CaptureMode;
 use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
+use gantry_model::config::change_tracking::FULL_READ_INTERVAL;
 use gantry_model::config::description::StoredDescription;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::progress::Activity;
+use gantry_model::units::Millis;
 use parking_lot::Mutex;
 
 use crate::error::{BackupError, io_error};
@@ -33,10 +35,6 @@ const BLOBS_PER_STEP_MAX: usize = 64;
 
 /// Changed ranges are rounded to this size, so that a source cannot grow a map without limit.
 const PART_BYTES_MIN: u64 = 4096;
-
-/// A disk is read in full if that was last done this long ago, which ends the effect of any change
-/// that the samples have missed.
-const FULL_READ_INTERVAL: Duration = Duration::from_secs(28 * 24 * 60 * 60);
 
 /// A full read of a smaller disk is not worth an explanation. UEFI variables are always read in
 /// full.
@@ -123,7 +121,7 @@ impl BaseBackup {
         let position = self.disks.iter().position(|(stored, _)| stored.uuid == disk)?;
         let (stored, map) = self.disks.swap_remove(position);
         let read_in_full = stored.read_in_full.or(self.id)?;
-        let age = Duration::from_micros(id.0.saturating_sub(read_in_full.0));
+        let age = Millis(id.0.saturating_sub(read_in_full.0) / 1_000);
         let is_usable = stored.bytes == length && !map.is_fragmented(length);
         (is_usable && age < FULL_READ_INTERVAL).then_some((map, read_in_full))
     }

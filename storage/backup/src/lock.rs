@@ -7,6 +7,7 @@
 //! into generations, and locks end one period after the end of the next generation. The first task
 //! of a generation extends them all.
 
+use gantry_model::config::backups::lock_renewal_days;
 use gantry_model::rpc::progress::Activity;
 use gantry_model::units::Timestamp;
 
@@ -19,9 +20,6 @@ use crate::{BackupOperation, Progress};
 const LOCK_MARKER: &str = "locked-until";
 
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
-
-/// With more generations, locks are extended more often; with fewer, they last longer than needed.
-const GENERATIONS_PER_PERIOD: u32 = 4;
 
 const OBJECTS_PER_STEP: usize = 256;
 
@@ -37,7 +35,7 @@ pub(crate) struct LockPeriod {
 impl LockPeriod {
     pub(crate) fn new(days: u32, now: Timestamp) -> Self {
         let period = u64::from(days) * DAY_US;
-        let generation = u64::from(days.div_ceil(GENERATIONS_PER_PERIOD).max(1)) * DAY_US;
+        let generation = u64::from(lock_renewal_days(days)) * DAY_US;
         Self {
             start: Timestamp(now.0.saturating_sub(period)),
             until: Timestamp((now.0 / generation + 2) * generation + period),

@@ -99,7 +99,7 @@ impl LvmStorage {
     /// Removes the volumes of all snapshots of a disk, thin or not.
     pub(crate) async fn remove_snapshots(&self, disk: &Volume) -> Result<(), StorageError> {
         let group = disk.location.pool();
-        let prefix = format!("{}.snap.", disk.uuid);
+        let prefix = disk.snapshot_volume_name("");
         for volume in self.tools.list_volumes_with_health().await? {
             if volume.vg_name == group && volume.lv_name.starts_with(&prefix) {
                 self.tools.remove(VolumeName { group, volume: &volume.lv_name }).await?;

@@ -234,11 +234,6 @@ impl crate::Snapshot for ThinStorage {
     }
 }
 
-/// The name of the volume for one of a disk's snapshots.
-fn snapshot_volume_name(disk: &Volume, id: impl std::fmt::Display) -> String {
-    format!("{}.snap.{id}", disk.uuid)
-}
-
 /// A revert creates the new volume under this snapshot id, and then replaces the disk with it.
 const REVERT_TEMP_ID: &str = "new";
 
@@ -254,7 +249,7 @@ impl UserSnapshots for ThinStorage {
 
     fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
         Box::pin(async move {
-            self.0.tools.clone_thin(name_of(disk)?, &snapshot_volume_name(disk, id), None).await
+            self.0.tools.clone_thin(name_of(disk)?, &disk.snapshot_volume_name(id), None).await
         })
     }
 
@@ -262,7 +257,7 @@ impl UserSnapshots for ThinStorage {
         Box::pin(async move {
             let tools = &self.0.tools;
             let disk_name = name_of(disk)?;
-            let volume = snapshot_volume_name(disk, id);
+            let volume = disk.snapshot_volume_name(id);
             let name = VolumeName { volume: &volume, ..disk_name };
             let index = disk.index;
             let location = format!("volume {name}");
@@ -281,8 +276,8 @@ impl UserSnapshots for ThinStorage {
             let tools = &self.0.tools;
             let disk = &new.disk;
             let disk_name = name_of(&new.disk)?;
-            let from = snapshot_volume_name(disk, id);
-            let to = snapshot_volume_name(disk, REVERT_TEMP_ID);
+            let from = disk.snapshot_volume_name(id);
+            let to = disk.snapshot_volume_name(REVERT_TEMP_ID);
             let from = VolumeName { volume: &from, ..disk_name };
             let to = VolumeName { volume: &to, ..disk_name };
             tools.remove(to).await?;
@@ -299,7 +294,7 @@ impl UserSnapshots for ThinStorage {
         Box::pin(async move {
             self.0
                 .tools
-                .remove(VolumeName { volume: &snapshot_volume_name(disk, id), ..name_of(disk)? })
+                .remove(VolumeName { volume: &disk.snapshot_volume_name(id), ..name_of(disk)? })
                 .await
         })
     }
@@ -310,7 +305,7 @@ impl UserSnapshots for ThinStorage {
         id: SnapshotUuid,
     ) -> StorageFuture<'a, std::path::PathBuf> {
         Box::pin(async move {
-            let volume = snapshot_volume_name(disk, id);
+            let volume = disk.snapshot_volume_name(id);
             let name = VolumeName { volume: &volume, ..name_of(disk)? };
             self.0.tools.set_active(name, true).await?;
             Ok(std::path::PathBuf::from(format!("/dev/{name}")))
@@ -320,7 +315,7 @@ impl UserSnapshots for ThinStorage {
     fn close_snapshot<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> StorageFuture<'a> {
         Box::pin(async move {
             let tools = &self.0.tools;
-            let volume = snapshot_volume_name(disk, id);
+            let volume = disk.snapshot_volume_name(id);
             let name = VolumeName { volume: &volume, ..name_of(disk)? };
             if tools.find(name).await?.is_some_and(|found| found.lv_active) {
                 tools.set_active(name, false).await?;
@@ -343,7 +338,7 @@ impl UserSnapshots for ThinStorage {
                 return Ok(false);
             }
             let volume = match snapshot {
-                Some(id) => snapshot_volume_name(from, id),
+                Some(id) => from.snapshot_volume_name(id),
                 None => disk_name.volume.to_owned(),
             };
             let origin = VolumeName { volume: &volume, ..disk_name };
@@ -357,7 +352,7 @@ impl UserSnapshots for ThinStorage {
 }
 
 fn checkpoint_volume_name(disk: &Volume, checkpoint: &str) -> String {
-    snapshot_volume_name(disk, format!("{CHECKPOINT_PREFIX}{checkpoint}"))
+    disk.snapshot_volume_name(format!("{CHECKPOINT_PREFIX}{checkpoint}"))
 }
 
 impl DiskCheckpoints for ThinStorage {

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::backups::BackupId;
+use super::disks::{DiskKind, Reach};
 use super::{Disk, Instance};
 use crate::ids::{DiskUuid, NodeUuid, RunEpoch};
 use crate::units::{Millis, Timestamp};
@@ -64,6 +65,13 @@ pub struct RecoveryPoint {
 }
 
 impl Instance {
+    /// Whether its disks hold data that only its primary node has.
+    #[must_use]
+    pub fn has_local_data(&self) -> bool {
+        let rules = self.disk_template.rules();
+        rules.reach == Reach::Node && rules.kind != DiskKind::Fake
+    }
+
     /// The node of the asynchronous replica, if there is one.
     #[must_use]
     pub fn replica_node(&self) -> Option<NodeUuid> {

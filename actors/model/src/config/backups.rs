@@ -30,6 +30,13 @@ pub const DISK_SIZE_MAX: MiB = MiB(16 << 20);
 /// Maximum lock period. Nobody can end a lock, so a mistyped number would cost storage for decades.
 pub const LOCK_DAYS_MAX: u32 = 3_660;
 
+/// Every how many days the object locks of a repository are extended. With fewer days that takes
+/// more requests; with more, locks last longer than needed.
+#[must_use]
+pub fn lock_renewal_days(lock_days: u32) -> u32 {
+    lock_days.div_ceil(4).max(1)
+}
+
 /// Name of the secret that holds a repository's encryption key, as 64 hexadecimal digits.
 pub const KEY: &str = "key";
 /// Name of the secret that nodes get instead of [`KEY`].

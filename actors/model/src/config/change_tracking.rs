@@ -10,6 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::BackupId;
 use crate::ids::{DiskUuid, RunEpoch};
+use crate::units::Millis;
+
+/// Backups and replicas read whole disks after this time, which ends the effect of any write from
+/// outside Gantry.
+pub const FULL_READ_INTERVAL: Millis = Millis(28 * 24 * 3_600_000);
 
 /// Identifies a sequence of runs of an instance's guest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -78,6 +78,12 @@ impl Instance {
 }
 
 impl Volume {
+    /// The name of the logical volume that holds the snapshot `id` of this disk.
+    #[must_use]
+    pub fn snapshot_volume_name(&self, id: impl std::fmt::Display) -> String {
+        format!("{}.snap.{id}", self.uuid)
+    }
+
     /// The `plain` volume that holds a snapshot of this disk. It need not exist. `None` if the
     /// template keeps its snapshots in another way.
     #[must_use]
@@ -85,7 +91,7 @@ impl Volume {
         let has_volumes = self.template().features().snapshots_are_volumes;
         let mut volume = self.data_volume().filter(|_| has_volumes)?;
         if let DiskLocation::Plain { name, .. } = &mut volume.location {
-            *name = format!("{}.snap.{id}", self.uuid);
+            *name = self.snapshot_volume_name(id);
         }
         let uuid = DiskUuid(uuid::Uuid::from_u128(self.uuid.0.as_u128() ^ id.0.as_u128()));
         Some(Self { uuid, mode: DiskMode::Rw, firmware: None, ..volume })

@@ -16,7 +16,6 @@ mod tests;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::async_replica::{AsyncReplica, RecoveryPoint};
-use gantry_model::config::disks::{DiskKind, Reach};
 use gantry_model::config::{Disk, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
@@ -49,9 +48,8 @@ pub(crate) fn find<'a>(
 /// Checks that rounds can capture the disks of an instance while it runs.
 fn check_supported(state: &ClusterState, instance: &Instance) -> Result<(), Fault> {
     let template = instance.disk_template;
-    let rules = template.rules();
     let reason = match guest::cluster(state)?.hvparams_of(instance) {
-        _ if rules.reach != Reach::Node || rules.kind == DiskKind::Fake => {
+        _ if !instance.has_local_data() => {
             format!("only local disks (file, plain, thin, zfs) need one, and it has {template}")
         }
         _ if instance.forthcoming.is_some() => "it is only a reservation".to_owned(),

@@ -1,6 +1,7 @@
 //! The settings that let backups survive a site: copies, object lock, and views of an earlier time.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::lock_renewal_days;
 use gantry_model::config::backups::{LOCK_DAYS_MAX, Repository, RepositoryLocation};
 use gantry_model::errors::Fault;
 use gantry_model::names::RepositoryName;
@@ -88,12 +89,12 @@ pub(super) fn warnings(op: &RepositorySet, new: &Repository, now: Timestamp) -> 
         ));
     }
     // The hour allows for the end of daylight saving time.
-    let pause_max = Millis((u64::from(days.div_ceil(4)) * 24 + 1) * 3_600_000);
+    let pause_max = Millis((u64::from(lock_renewal_days(days)) * 24 + 1) * 3_600_000);
     if days > 0 && longest_pause(new, now).is_none_or(|pause| pause > pause_max) {
         lines.push(format!(
             " - WARNING: Only backups and copies extend the locks, so they last less than {days} \
              day(s) unless the schedule runs at least every {} day(s)",
-            days.div_ceil(4)
+            lock_renewal_days(days)
         ));
     }
     lines

@@ -2,6 +2,7 @@
 
 use gantry_model::config::async_replica::RecoveryPoint;
 use gantry_model::config::change_tracking::DiskWriters;
+use gantry_model::config::change_tracking::FULL_READ_INTERVAL;
 use gantry_model::config::{Disk, Instance};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
@@ -9,10 +10,6 @@ use gantry_model::units::{Millis, Timestamp};
 
 use crate::state::ClusterState;
 use crate::state::find::refuse;
-
-/// All blocks are compared after this time, which ends the effect of any write from outside Gantry.
-/// A backup reads whole disks just as often.
-const COMPARISON_INTERVAL: Millis = Millis(28 * 24 * 3_600_000);
 
 impl ClusterState {
     /// The moment that the replica of an instance holds; `None` before its first round.
@@ -33,7 +30,7 @@ impl ClusterState {
     #[must_use]
     pub fn next_replica_comparison(&self, instance: &Instance) -> Option<Timestamp> {
         let point = self.recovery_point(instance)?;
-        Some(Timestamp(point.compared_at.0 + COMPARISON_INTERVAL.0 * 1_000))
+        Some(Timestamp(point.compared_at.0 + FULL_READ_INTERVAL.0 * 1_000))
     }
 
     /// Whether the replica has all data: it was updated while the guest was stopped, and nothing

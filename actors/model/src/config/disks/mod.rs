@@ -177,7 +177,12 @@ macro_rules! templates {
             $name $({ $($(#[$field_doc])* $field: $type,)* })?,)*
         }
 
-        impl DiskLocation {
+        /// The name of a disk's volume in LVM or ZFS.
+fn volume_name(disk: DiskUuid, index: u32) -> String {
+    format!("{disk}.disk{index}")
+}
+
+impl DiskLocation {
             /// The template of a disk at this location.
             #[must_use]
             pub fn template(&self) -> DiskTemplate {
@@ -450,7 +455,7 @@ impl DiskLocation {
         let mut copy = self.clone();
         match &mut copy {
             Self::Plain { name, .. } | Self::Thin { name, .. } | Self::Zfs { name, .. } => {
-                *name = format!("{disk}.disk{index}");
+                *name = volume_name(disk, index);
             }
             Self::Ext { name, .. } => *name = format!("{disk}.ext.disk{index}"),
             Self::File { path } => {

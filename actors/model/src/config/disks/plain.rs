@@ -1,6 +1,8 @@
 //! The `plain` template: LVM logical volumes.
 
-use super::{Backing, DiskKind, DiskLocation, DiskTemplate, Features, NewDisk, Reach, Rules};
+use super::{
+    Backing, DiskKind, DiskLocation, DiskTemplate, Features, NewDisk, Reach, Rules, volume_name,
+};
 use crate::params::inherited_params;
 
 inherited_params! {
@@ -37,7 +39,7 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
     let params = new.defaults.disk_overrides().plain().filled();
     DiskLocation::Plain {
         group: new.pool.to_owned(),
-        name: format!("{}.disk{}", new.uuid, new.index),
+        name: volume_name(new.uuid, new.index),
         stripes: u32::try_from(params.stripes).unwrap_or(1).max(1),
         spindles: None,
     }

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{DiskKind, DiskLocation, Features, Lookup, NewDisk, Reach, Rules, check_group_name};
+use super::{
+    DiskKind, DiskLocation, Features, Lookup, NewDisk, Reach, Rules, check_group_name, volume_name,
+};
 use crate::config::Defaults;
 use crate::params::{InheritedValue, inherited_params};
 
@@ -53,7 +55,7 @@ pub(crate) const RULES: Rules = Rules {
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let name = format!("{}.disk{}", new.uuid, new.index);
+    let name = volume_name(new.uuid, new.index);
     DiskLocation::San { group: group_for_new_disks(new.defaults), name }
 }
 

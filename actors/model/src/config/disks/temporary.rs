@@ -27,7 +27,7 @@ impl Volume {
         let data = self.data_volume()?;
         let location = match data.location.clone() {
             DiskLocation::Thin { group, .. } => {
-                DiskLocation::Thin { group, name: format!("{}.snap.{id}", self.uuid) }
+                DiskLocation::Thin { group, name: self.snapshot_volume_name(id) }
             }
             DiskLocation::Zfs { pool, .. } => {
                 DiskLocation::Zfs { pool, name: format!("{id}.snap") }

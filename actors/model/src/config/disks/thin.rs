@@ -1,6 +1,6 @@
 //! The `thin` template: LVM thin volumes, which allocate space on write. Not in Ganeti.
 
-use super::{Backing, DiskLocation, Features, Rules, plain};
+use super::{Backing, DiskLocation, Features, Rules, plain, volume_name};
 
 /// The name of the thin pool for disks in a volume group.
 pub const THIN_POOL: &str = "thin";
@@ -18,7 +18,7 @@ pub(crate) const RULES: Rules = Rules {
     },
     locate: |new| DiskLocation::Thin {
         group: new.pool.to_owned(),
-        name: format!("{}.disk{}", new.uuid, new.index),
+        name: volume_name(new.uuid, new.index),
     },
     ..plain::RULES
 };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Backing, DiskKind, DiskLocation, Features, NewDisk, Reach, Rules};
+use super::{Backing, DiskKind, DiskLocation, Features, NewDisk, Reach, Rules, volume_name};
 use crate::config::Defaults;
 use crate::params::{InheritedValue, inherited_params};
 
@@ -73,7 +73,7 @@ fn explain_full_pool(pool: &str) -> String {
 }
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let name = format!("{}.disk{}", new.uuid, new.index);
+    let name = volume_name(new.uuid, new.index);
     DiskLocation::Zfs { pool: pool_for_new_disks(new.defaults), name }
 }
 

@@ -199,7 +199,7 @@ pub(super) fn check(
     let mut hvparams = hvparams.with_accelerator(&movable.report.accelerator);
     // A guest with local disks must not resume before the configuration refers to their copies.
     if let HvParams::Kvm(params) = &mut hvparams
-        && (mode != MigrationMode::Live || with_disks::is_needed(instance))
+        && (mode != MigrationMode::Live || instance.has_local_data())
     {
         params.forbid_post_copy();
     }
@@ -340,7 +340,7 @@ fn prepare(plan: &Migration, script: &mut StepBuilder) {
     script.log(format!("* preparing {} to accept the instance", target.name));
     let resume_source = StepAction::call(source.uuid, plan.resume_call(instance.run_epoch));
     script.add(reserve_epoch_step(plan).undone_by(resume_source));
-    let with_disks = with_disks::is_needed(instance);
+    let with_disks = instance.has_local_data();
     let direct_switchover = plan.direct_switchover;
     let accept = InstanceAccept {
         spec: spec.clone(),
@@ -393,7 +393,7 @@ fn transfer_step(plan: &Migration, n_reports: usize) -> Step {
     let report_after = next_report_delay(n_reports, report_interval(n_reports));
     let migrate = calls::InstanceMigrate {
         live: plan.live,
-        with_disks: with_disks::is_needed(instance),
+        with_disks: instance.has_local_data(),
         ..plan.post_copy().call(MigrationStage::Send, report_after)
     };
     let name = format!("move instance {} to node {}", instance.name, target.name);

@@ -6,7 +6,7 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::backups::BackupId;
-use gantry_model::config::disks::{DiskKind, Reach};
+use gantry_model::config::disks::Reach;
 use gantry_model::config::{GuestSpec, Instance, Node};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
@@ -23,12 +23,6 @@ use crate::steps::live_copy::LiveCopy;
 use crate::steps::relocation::{StepBuilder, stop_outdated_step};
 use crate::steps::{cdrom, guest, live_copy};
 use crate::wrong_state;
-
-/// Whether the instance's disks hold data that only its primary node has.
-pub(super) fn is_needed(instance: &Instance) -> bool {
-    let rules = instance.disk_template.rules();
-    rules.reach == Reach::Node && rules.kind != DiskKind::Fake
-}
 
 /// Returns the spec for asking the target node whether it can run the guest. Local disks and
 /// stored ISOs are left out, because the job brings them there.
@@ -65,7 +59,7 @@ pub(crate) fn check(
     if let Some(reason) = find_migration_blocker(state, old, facts)? {
         return Err(refuse(&reason.to_string()));
     }
-    if is_needed(old) && !live_copy::is_supported(old) {
+    if old.has_local_data() && !live_copy::is_supported(old) {
         return Err(refuse("only KVM can copy the disks of a running guest"));
     }
     let mode = Some(MigrationMode::Live);
@@ -103,9 +97,11 @@ pub(crate) fn steps(
         epoch: spec.epoch,
         checkpoint,
     };
-    script.add_all(copies.steps(Some(&receiver), done).into_iter().filter(|_| is_needed(instance)));
+    script.add_all(
+        copies.steps(Some(&receiver), done).into_iter().filter(|_| instance.has_local_data()),
+    );
     send_memory(plan, &mut script, done);
-    if is_needed(instance) {
+    if instance.has_local_data() {
         script.add(Step::new("check that the guest has arrived", copies.call(CopyStage::Arrive)));
     }
     script.add_all(assign);
