@@ -73,7 +73,7 @@ pub struct Seconds(pub Millis);
 impl Seconds {
     /// The longest accepted duration: one year. A longer timeout is a mistake, and an unbounded one
     /// could overflow when it is converted to milliseconds.
-    const MAX: f64 = 366.0 * 86_400.0;
+    pub const MAX: Millis = Millis(366 * 86_400_000);
 }
 
 impl From<Millis> for Seconds {
@@ -105,14 +105,15 @@ impl<'de> Deserialize<'de> for Seconds {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "between 0 and a year of milliseconds"
+        reason = "the cast saturates, and the range is checked"
     )]
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let seconds = f64::deserialize(deserializer)?;
-        if !(0.0..=Self::MAX).contains(&seconds) {
+        let time = Millis((seconds * 1_000.0).round() as u64);
+        if !(0.0..).contains(&seconds) || time > Self::MAX {
             return Err(serde::de::Error::custom("a number of seconds from 0 to 366 days"));
         }
-        Ok(Self(Millis((seconds * 1_000.0).round() as u64)))
+        Ok(Self(time))
     }
 }
 

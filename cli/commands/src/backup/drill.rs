@@ -4,12 +4,12 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
 use gantry_framework::options::JobArgs;
-use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::duration::parse_opcode_duration;
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupDrill;
-use gantry_model::units::{Millis, Seconds};
+use gantry_model::units::Seconds;
 
 use crate::repository::RepositoryArg;
 
@@ -28,8 +28,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "REGEX")]
     pattern: Option<String>,
     /// Time for the guest to boot
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    timeout: Option<Millis>,
+    #[arg(long, value_name = "TIME", value_parser = parse_opcode_duration)]
+    timeout: Option<Seconds>,
     /// Disk template of the temporary instance
     #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
     disk_template: Option<DiskTemplate>,
@@ -44,7 +44,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         instance_name: args.instance_name,
         repository: args.of.repository,
         pattern: args.pattern,
-        timeout: args.timeout.map(Seconds),
+        timeout: args.timeout,
         disk_template: args.disk_template,
     };
     let request = ctx.request(op, &args.job.op_options());

@@ -1,24 +1,20 @@
 //! The `gantry instance replicate` command, and the options that set up a replica.
 
-use std::ops::RangeInclusive;
-
 use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::{run_job, run_one};
 use gantry_framework::options::JobArgs;
 use gantry_framework::output::time::format_time;
-use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::duration::parse_opcode_duration;
 use gantry_model::config::async_replica::{INTERVALS, format_interval};
 use gantry_model::messages::ReplicaDetails;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceReplicate, InstanceSetReplica};
-use gantry_model::units::{Millis, Seconds};
+use gantry_model::units::Seconds;
 
 const NONE: &str = "none";
-
-/// An opcode takes no time that is much longer.
-const LOSS_MAX: Millis = Millis(365 * 24 * 3_600_000);
 
 /// Update the replica of an instance now
 ///
@@ -52,27 +48,22 @@ pub(super) struct ReplicaArgs {
     replicate_to: Option<NodeName>,
     /// Time between updates of the replica, from 10s to 1d; a new replica has 1m
     #[arg(long, value_name = "TIME", value_parser = parse_interval)]
-    every: Option<Millis>,
+    every: Option<Seconds>,
     /// Writes that a failover to the replica may lose without consent, such as 10m, or none
     ///
     /// This also lets the cluster's automatic failover start the instance on its replica. The time
     /// counts until the dead node is fenced.
     #[arg(long, value_name = "TIME", value_parser = parse_loss)]
-    max_loss: Option<Millis>,
+    max_loss: Option<Seconds>,
 }
 
-fn parse_in(range: RangeInclusive<Millis>, text: &str) -> Result<Millis, String> {
-    let time = parse_duration(text).map_err(|error| error.to_string())?;
-    let [min, max] = [*range.start(), *range.end()].map(format_interval);
-    if range.contains(&time) { Ok(time) } else { Err(format!("it must be from {min} to {max}")) }
+fn parse_interval(text: &str) -> Result<Seconds, ParseError> {
+    let interval = parse_opcode_duration(text).ok().filter(|time| INTERVALS.contains(&time.0));
+    interval.ok_or_else(|| ParseError::new("interval", text, "a time from 10s to 1d, such as 5m"))
 }
 
-fn parse_interval(text: &str) -> Result<Millis, String> {
-    parse_in(INTERVALS, text)
-}
-
-fn parse_loss(text: &str) -> Result<Millis, String> {
-    if text == NONE { Ok(Millis(0)) } else { parse_in(Millis(0)..=LOSS_MAX, text) }
+fn parse_loss(text: &str) -> Result<Seconds, ParseError> {
+    if text == NONE { Ok(Seconds::default()) } else { parse_opcode_duration(text) }
 }
 
 impl ReplicaArgs {
@@ -97,8 +88,8 @@ impl ReplicaArgs {
         let set = InstanceSetReplica {
             instance_name: instance_name.clone(),
             target_node: self.replicate_to.filter(|_| !remove),
-            interval: self.every.map(Seconds),
-            max_loss: self.max_loss.map(Seconds),
+            interval: self.every,
+            max_loss: self.max_loss,
             remove,
         };
         // A dry run leaves no replica that a round could be planned for.

@@ -4,12 +4,12 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use gantry_framework::error::CommandError;
-use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::duration::parse_opcode_duration;
 use gantry_model::config::backups::{ACCESS_KEY, SECRET_KEY};
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::PrivateParams;
-use gantry_model::units::{Millis, Seconds};
+use gantry_model::units::Seconds;
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub(super) struct Settings {
@@ -63,8 +63,8 @@ pub(super) struct Settings {
     #[arg(long, value_name = "REGEX")]
     drill_pattern: Option<String>,
     /// Time for the guest of a drill to boot; a new repository has 10 minutes
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    drill_timeout: Option<Millis>,
+    #[arg(long, value_name = "TIME", value_parser = parse_opcode_duration)]
+    drill_timeout: Option<Seconds>,
     /// Disk template for drills; '' means that of each original
     #[arg(long, value_name = "NAME")]
     drill_disk_template: Option<String>,
@@ -125,7 +125,7 @@ impl Settings {
             drill_schedule: self.drill_schedule,
             drill_tag: self.drill_tag,
             drill_pattern: self.drill_pattern,
-            drill_timeout: self.drill_timeout.map(Seconds),
+            drill_timeout: self.drill_timeout,
             drill_disk_template: self.drill_disk_template,
             copy_of: self.copy_of,
             lock_days: self.lock_days,

@@ -1,11 +1,12 @@
 //! Parses durations: plain seconds, or a number with the unit `s`, `m`, `h`, `d` or `w`.
 
-use gantry_model::units::Millis;
+use gantry_model::units::{Millis, Seconds};
 
 use super::ParseError;
 
 const EXPECTED: &str = "a time such as 90, 90s, 5m, 2h, 1d or 1w";
 const EXPECTED_DURATION_LIMIT: &str = "at most 5200w";
+const EXPECTED_OPCODE_LIMIT: &str = "at most 366d";
 const EXPECTED_FRACTION: &str = "a number of seconds such as 10 or 0.001";
 const EXPECTED_POSITIVE: &str = "at least 0.001 seconds";
 const EXPECTED_SECONDS_LIMIT: &str = "at most 3144960000 (5200 weeks)";
@@ -43,6 +44,18 @@ pub fn parse_duration(text: &str) -> Result<Millis, ParseError> {
         .map(Millis)
         .filter(|time| *time <= DURATION_MAX)
         .ok_or_else(too_long)
+}
+
+/// Like [`parse_duration`], for a field of an opcode.
+///
+/// # Errors
+/// If `text` has another format or exceeds [`Seconds::MAX`].
+pub fn parse_opcode_duration(text: &str) -> Result<Seconds, ParseError> {
+    let time = parse_duration(text)?;
+    if time > Seconds::MAX {
+        return Err(ParseError::time(text, EXPECTED_OPCODE_LIMIT));
+    }
+    Ok(Seconds(time))
 }
 
 /// Parses a positive number of seconds, optionally with a fraction and an exponent.
