@@ -17,6 +17,11 @@ pub trait Source: Send + Sync {
 
     /// Fills `bytes` with the data at `offset`.
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
+
+    /// Fills each buffer with the data at its offset. The ranges do not overlap.
+    fn read_scattered(&mut self, buffers: Vec<(u64, &mut [u8])>) -> io::Result<()> {
+        buffers.into_iter().try_for_each(|(offset, bytes)| self.read(offset, bytes))
+    }
 }
 
 impl Source for File {
@@ -61,6 +66,10 @@ impl Source for NbdClient {
 
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         Self::read(self, offset, bytes)
+    }
+
+    fn read_scattered(&mut self, buffers: Vec<(u64, &mut [u8])>) -> io::Result<()> {
+        Self::read_scattered(self, buffers)
     }
 }
 

@@ -106,20 +106,29 @@ impl ReplicaDisks {
     /// # Errors
     /// If it is too large or lies outside the volume, or if reading fails.
     pub fn read(&self, disk: DiskUuid, window: &[Range<u64>]) -> io::Result<Vec<u8>> {
-        let mut content = Vec::new();
+        let mut reads = Vec::new();
+        let mut length = 0;
+        let mut data = 0..0;
         for range in window {
             let file = self.file_with(disk, range)?;
-            let start = content.len();
-            let end = start as u64 + (range.end - range.start);
-            if end > WINDOW_BYTES_MAX {
+            let start = length;
+            length += range.end - range.start;
+            if length > WINDOW_BYTES_MAX {
                 return Err(io::Error::other("too many blocks were asked for at once"));
             }
-            content.resize(end as usize, 0);
-            // Reading a hole would fill the page cache with zeros.
-            if sparse::find_next_data(file, range.start)?.is_some_and(|data| data.start < range.end)
-            {
-                file.read_exact_at(&mut content[start..], range.start)?;
+            // Reading a hole would fill the page cache with zeros. The search for the end of the
+            // data can cover the whole file, so it is not repeated for each range.
+            if !data.contains(&range.start) {
+                data = sparse::find_next_data(file, range.start)?.unwrap_or(u64::MAX..u64::MAX);
             }
+            if data.start < range.end {
+                sparse::prefetch(file, range.clone());
+                reads.push((file, range.start, start as usize..length as usize));
+            }
+        }
+        let mut content = vec![0; length as usize];
+        for (file, offset, part) in reads {
+            file.read_exact_at(&mut content[part], offset)?;
         }
         Ok(content)
     }

@@ -87,6 +87,14 @@ pub fn drop_cache(file: &File) -> io::Result<()> {
     Ok(nix::fcntl::posix_fadvise(file, 0, 0, advice)?)
 }
 
+/// Starts reading a byte range into the page cache, so that scattered reads overlap. This is only a
+/// hint: the read itself reports any error.
+pub fn prefetch(file: &File, range: Range<u64>) {
+    let advice = nix::fcntl::PosixFadviseAdvice::POSIX_FADV_WILLNEED;
+    let [offset, length] = [range.start, range.end - range.start].map(u64::cast_signed);
+    let _only_a_hint = nix::fcntl::posix_fadvise(file, offset, length, advice);
+}
+
 /// Opens a file or device with `O_DIRECT`; `None` if its file system does not support that.
 /// Offsets, lengths and buffers must be aligned to the block size.
 pub fn open_direct(path: &std::path::Path, options: &OpenOptions) -> io::Result<Option<File>> {

@@ -3,7 +3,7 @@
 //! The server is a QEMU that its guest may have compromised, so every length is checked. The
 //! constants are from `doc/proto.md` of the NBD project.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::os::unix::net::UnixStream;
@@ -18,6 +18,10 @@ const REPLY_BYTES_MAX: usize = 2 << 20;
 
 /// How many bytes one block status request covers.
 const STATUS_BYTES: u64 = 1 << 30;
+
+/// How many reads are sent before their replies. QEMU works on 16 at a time, and all must fit into
+/// the socket's buffer.
+const READS_IN_FLIGHT_MAX: usize = 64;
 
 const OPTION_GO: u32 = 7;
 const OPTION_STRUCTURED: u32 = 8;
@@ -39,6 +43,25 @@ pub struct NbdClient<S = UnixStream> {
     /// The ranges below `known_until` that have to be read.
     parts: VecDeque<Range<u64>>,
     known_until: u64,
+}
+
+/// The start of a chunk of a structured reply.
+#[derive(PartialEq, Eq)]
+struct ChunkHeader {
+    kind: u16,
+    /// The bytes that follow.
+    length: usize,
+    /// Whether the chunk ends its reply.
+    is_last: bool,
+}
+
+/// `command` is the flags and the type. The offset also serves as the cookie.
+fn encode_request(command: [u16; 2], part: Range<u64>) -> io::Result<Vec<u8>> {
+    let length = u32::try_from(part.end - part.start).map_err(io::Error::other)?;
+    let command = command.map(u16::to_be_bytes);
+    let offset = part.start.to_be_bytes();
+    let magic = 0x2560_9513_u32.to_be_bytes();
+    Ok([&magic, command.as_flattened(), &offset, &offset, &length.to_be_bytes()].concat())
 }
 
 fn protocol_error() -> io::Error {
@@ -108,13 +131,27 @@ impl<S: Read + Write> NbdClient<S> {
         Self { piece_bytes, ..self }
     }
 
-    fn read_piece(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let part = offset..offset + bytes.len() as u64;
-        let (length, is_done) = self.request([DO_NOT_FRAGMENT, READ], part, CHUNK_DATA)?;
-        if length != 8 + bytes.len() || self.read_array()? != offset.to_be_bytes() {
-            return Err(protocol_error());
+    /// Sends all requests at once. The replies may come in any order.
+    fn read_pieces(&mut self, mut pending: BTreeMap<u64, &mut [u8]>) -> io::Result<()> {
+        let mut requests = Vec::new();
+        for (&offset, bytes) in &pending {
+            let piece = offset..offset + bytes.len() as u64;
+            requests.extend(encode_request([DO_NOT_FRAGMENT, READ], piece)?);
         }
-        self.stream.read_exact(bytes).and_then(|()| self.finish_reply(is_done))
+        self.stream.write_all(&requests)?;
+        let mut n_unfinished = pending.len();
+        while n_unfinished > 0 {
+            let ChunkHeader { kind, length, is_last } = self.read_chunk_header()?;
+            if kind == CHUNK_DATA {
+                let offset = u64::from_be_bytes(self.read_array()?);
+                let bytes = pending.remove(&offset).filter(|bytes| length == 8 + bytes.len());
+                self.stream.read_exact(bytes.ok_or_else(protocol_error)?)?;
+            } else if (kind, length, is_last) != (CHUNK_NONE, 0, true) {
+                return Err(protocol_error());
+            }
+            n_unfinished -= usize::from(is_last);
+        }
+        if pending.is_empty() { Ok(()) } else { Err(protocol_error()) }
     }
 
     fn read_array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
@@ -148,40 +185,28 @@ impl<S: Read + Write> NbdClient<S> {
         Err(protocol_error())
     }
 
-    /// Sends a request whose reply is one chunk. Returns the chunk's length and whether it is the
-    /// last of the reply.
-    fn request(
-        &mut self,
-        command: [u16; 2],
-        part: Range<u64>,
-        kind: u16,
-    ) -> io::Result<(usize, bool)> {
-        let length = u32::try_from(part.end - part.start).map_err(io::Error::other)?;
-        let command = command.map(u16::to_be_bytes);
-        let offset = part.start.to_be_bytes();
-        let magic = 0x2560_9513_u32.to_be_bytes();
-        let request = [&magic, command.as_flattened(), &offset, &offset, &length.to_be_bytes()];
-        self.stream.write_all(&request.concat())?;
-        self.read_chunk_header(kind)
-    }
-
-    fn read_chunk_header(&mut self, expected: u16) -> io::Result<(usize, bool)> {
+    fn read_chunk_header(&mut self) -> io::Result<ChunkHeader> {
         let header = self.read_array::<20>()?;
-        let [magic, kind, length] =
+        let [magic, flags_and_kind, length] =
             [0, 1, 4].map(|index| u32::from_be_bytes(header.as_chunks().0[index]));
-        match kind as u16 {
+        let length = length as usize;
+        match flags_and_kind as u16 {
             _ if magic != 0x668e_33ef => Err(protocol_error()),
-            0x8000.. => {
-                Err(server_error(self.read_payload(length as usize)?.get(6..).unwrap_or_default()))
-            }
-            found if found == expected => Ok((length as usize, (kind >> 16) & 1 == 1)),
-            _ => Err(protocol_error()),
+            0x8000.. => Err(server_error(self.read_payload(length)?.get(6..).unwrap_or_default())),
+            kind => Ok(ChunkHeader { kind, length, is_last: (flags_and_kind >> 16) & 1 == 1 }),
         }
     }
 
-    fn finish_reply(&mut self, is_done: bool) -> io::Result<()> {
-        if is_done || self.read_chunk_header(CHUNK_NONE)? == (0, true) {
-            Ok(())
+    /// Returns the payload of a reply that has one chunk of block status.
+    fn read_status_reply(&mut self) -> io::Result<Vec<u8>> {
+        let header = self.read_chunk_header()?;
+        if header.kind != CHUNK_STATUS {
+            return Err(protocol_error());
+        }
+        let payload = self.read_payload(header.length)?;
+        let end = ChunkHeader { kind: CHUNK_NONE, length: 0, is_last: true };
+        if header.is_last || self.read_chunk_header()? == end {
+            Ok(payload)
         } else {
             Err(protocol_error())
         }
@@ -189,10 +214,9 @@ impl<S: Read + Write> NbdClient<S> {
 
     fn query_block_status(&mut self, from: u64) -> io::Result<()> {
         let end = self.length.min(from.saturating_add(STATUS_BYTES));
-        let (length, is_done) = self.request([0, BLOCK_STATUS], from..end, CHUNK_STATUS)?;
-        let payload = self.read_payload(length)?;
+        self.stream.write_all(&encode_request([0, BLOCK_STATUS], from..end)?)?;
+        let payload = self.read_status_reply()?;
         let mut at = from;
-        self.finish_reply(is_done)?;
         for extent in payload.get(4..).unwrap_or_default().as_chunks::<8>().0 {
             let [length, flags] =
                 [0, 1].map(|index| u32::from_be_bytes(extent.as_chunks().0[index]));
@@ -238,15 +262,31 @@ impl<S: Read + Write> NbdClient<S> {
     ///
     /// # Errors
     /// An I/O error if the connection or the server fails.
-    pub fn read(&mut self, mut offset: u64, mut bytes: &mut [u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
-            let limit = self.piece_bytes.map_or(u64::MAX, |unit| unit - offset % unit);
-            let (piece, rest) = bytes.split_at_mut(limit.min(bytes.len() as u64) as usize);
-            self.read_piece(offset, piece)?;
-            offset += piece.len() as u64;
-            bytes = rest;
+    pub fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.read_scattered(vec![(offset, bytes)])
+    }
+
+    /// Fills each buffer with the data at its offset, with several reads in flight. The ranges must
+    /// not overlap.
+    ///
+    /// # Errors
+    /// An I/O error if the connection or the server fails.
+    pub fn read_scattered(&mut self, buffers: Vec<(u64, &mut [u8])>) -> io::Result<()> {
+        let mut batch = BTreeMap::new();
+        for (mut offset, mut bytes) in buffers {
+            while !bytes.is_empty() {
+                let limit = self.piece_bytes.map_or(u64::MAX, |unit| unit - offset % unit);
+                let length = limit.min(bytes.len() as u64);
+                let (piece, rest) = bytes.split_at_mut(length as usize);
+                batch.insert(offset, piece);
+                if batch.len() == READS_IN_FLIGHT_MAX {
+                    self.read_pieces(std::mem::take(&mut batch))?;
+                }
+                offset += length;
+                bytes = rest;
+            }
         }
-        Ok(())
+        self.read_pieces(batch)
     }
 }
 
@@ -272,18 +312,33 @@ mod fuzz {
         }
     }
 
-    #[test]
-    fn a_read_in_pieces_crosses_no_boundary() {
-        let data = |(offset, length): (u64, u8)| {
-            let head = [0x668e_33ef, 0x1_0001, 0, 0, 8 + u32::from(length)].map(u32::to_be_bytes);
-            [head.as_flattened(), &offset.to_be_bytes(), &vec![length; length.into()]].concat()
-        };
-        let reply = [(3, 1), (4, 4), (8, 2)].map(data).concat();
+    /// A chunk whose bytes all have the value of their number.
+    fn data_chunk((offset, length): (u64, u8)) -> Vec<u8> {
+        let head = [0x668e_33ef, 0x1_0001, 0, 0, 8 + u32::from(length)].map(u32::to_be_bytes);
+        [head.as_flattened(), &offset.to_be_bytes(), &vec![length; length.into()]].concat()
+    }
+
+    /// Reads the bytes 3 to 9 in pieces of four.
+    fn read_with_reply(reply: &[u8]) -> io::Result<[u8; 7]> {
         let mut bytes = [0; 7];
         let mut source =
-            NbdClient::from_stream(ScriptedStream(&reply), 16, true).with_aligned_reads(Some(4));
-        source.read(3, &mut bytes).expect("read");
-        assert_eq!(bytes, [1, 4, 4, 4, 4, 2, 2]);
+            NbdClient::from_stream(ScriptedStream(reply), 16, true).with_aligned_reads(Some(4));
+        source.read(3, &mut bytes).map(|()| bytes)
+    }
+
+    #[test]
+    fn the_pieces_of_a_read_may_arrive_in_any_order() {
+        let reply = [(8, 2), (3, 1), (4, 4)].map(data_chunk).concat();
+        assert_eq!(read_with_reply(&reply).expect("read"), [1, 4, 4, 4, 4, 2, 2]);
+    }
+
+    #[test]
+    fn a_read_fails_unless_each_piece_arrives_once() {
+        let empty = [0x668e_33ef, 0x1_0000, 0, 0, 0].map(u32::to_be_bytes).concat();
+        for last in [data_chunk((4, 4)), data_chunk((8, 1)), empty] {
+            let reply = [data_chunk((3, 1)), data_chunk((4, 4)), last].concat();
+            assert!(read_with_reply(&reply).is_err());
+        }
     }
 
     #[test]

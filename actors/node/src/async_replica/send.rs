@@ -228,14 +228,20 @@ fn to_failure(response: Response) -> Failure {
 fn read_window(source: &mut dyn Source, window: &[Range<u64>]) -> std::io::Result<Bytes> {
     let length = source.length()?;
     let mut content = vec![0; count_bytes(window) as usize];
-    let mut position = 0;
+    let mut rest = &mut content[..];
+    let mut buffers = Vec::new();
+    let mut data = 0..0;
     for range in window {
+        let buffer;
+        (buffer, rest) = rest.split_at_mut((range.end - range.start) as usize);
         let end = range.end.min(length);
-        if range.start < end && source.next_part(range.start)?.is_some_and(|data| data.start < end)
-        {
-            source.read(range.start, &mut content[position..][..(end - range.start) as usize])?;
+        if data.end <= range.start && range.start < end {
+            data = source.next_part(range.start)?.unwrap_or(length..length);
         }
-        position += (range.end - range.start) as usize;
+        if range.start.max(data.start) < end {
+            buffers.push((range.start, &mut buffer[..(end - range.start) as usize]));
+        }
     }
+    source.read_scattered(buffers)?;
     Ok(content.into())
 }
