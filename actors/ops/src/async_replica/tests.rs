@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use gantry_model::config::Disk;
+use gantry_model::config::{Disk, DiskTemplate};
+use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::opcodes::OpCode;
-use gantry_model::units::Timestamp;
+use gantry_model::rpc::report::{NodeInfo, PoolReport};
+use gantry_model::units::{MiB, Timestamp};
 use serde_json::json;
 
 use crate::LogicalUnit as _;
@@ -118,6 +120,38 @@ fn an_evacuation_moves_a_replica_away() {
     assert_eq!(evacuate(&fixture, "node3", "all"), ["NODE_EVACUATE(node3)"]);
     let expected = ["INSTANCE_SET_REPLICA(web1)", "INSTANCE_REPLICATE(web1)"];
     assert_eq!(evacuate(&fixture, "node3", "secondary-only"), expected);
+}
+
+/// The plan for the replica on node 3, which only node 1 can take.
+fn evacuate_to_node1(change: impl FnOnce(&mut NodeInfo)) -> Result<Vec<String>, Fault> {
+    let mut fixture = with_replica();
+    let mut info = fixture.info.clone();
+    change(&mut info);
+    fixture.info_overrides.insert(node_id(1), info);
+    let op = op("NODE_EVACUATE", json!({ "node_name": "node3", "mode": "secondary-only" }));
+    let OpCode::NodeEvacuate(evacuation) = &op else { panic!("another opcode") };
+    let facts = fixture.collect_facts(&op).expect("collected");
+    evacuation.check(&fixture.state, &facts).map(|plan| plan.lines)
+}
+
+#[test]
+fn a_replica_is_not_sent_to_a_full_node() {
+    let refusal = evacuate_to_node1(|info| {
+        let full =
+            PoolReport { template: DiskTemplate::Plain, free: MiB(1), ..info.pools[0].clone() };
+        info.pools = vec![full];
+    });
+    let message = refusal.expect_err("refused").message;
+    assert!(message.contains("too little disk space on node1"), "{message}");
+}
+
+#[test]
+fn a_replica_on_a_node_that_could_not_start_it_gets_a_warning() {
+    let warns = |free| {
+        let lines = evacuate_to_node1(|info| info.memory_free = MiB(free)).expect("planned");
+        lines.concat().contains("N+1")
+    };
+    assert_eq!([warns(2048), warns(1)], [false, true]);
 }
 
 fn lose_own_disk(fixture: &mut Fixture) {

@@ -129,7 +129,7 @@ impl LogicalUnit for NodeEvacuate {
         } else if self.mode == EvacuationMode::SecondaryOnly {
             let node = find(state, &self.node_name)?.uuid;
             let target = self.remote_node.as_ref().map(|name| find(state, name)).transpose()?;
-            async_replica::evacuation::add_jobs(&mut plan, state, node, target)?;
+            async_replica::evacuation::add_jobs(&mut plan, state, facts, node, target)?;
         }
         Ok(plan.with_early_release(self.early_release))
     }

@@ -140,6 +140,10 @@ impl RequiredSpace {
         }
     }
 
+    pub(crate) fn total(&self) -> MiB {
+        MiB(self.0.values().map(|size| size.0).sum())
+    }
+
     pub(crate) fn queries(&self, node: NodeUuid) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
         let pools = self.0.keys();
         pools.map(move |pool| (node, TypedQuery::free_space(pool).into()))

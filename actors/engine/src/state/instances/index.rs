@@ -55,7 +55,8 @@ impl ClusterState {
     }
 
     /// Returns the instances that have an asynchronous replica, ordered by UUID.
-    pub(crate) fn instances_with_async_replica(&self) -> Vec<&Instance> {
+    #[must_use]
+    pub fn instances_with_async_replica(&self) -> Vec<&Instance> {
         let index = self.current_instance_index();
         self.look_up_instances(index.with_async_replica.iter().copied())
     }

@@ -1,11 +1,11 @@
-//! Chooses new primary nodes for one instance after the other, with the built-in allocator.
+//! Chooses new nodes for one instance after the other, with the built-in allocator.
 
 use std::collections::BTreeMap;
 
 use gantry_engine::memory::{MemoryReservations, min_memory};
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::Reach;
-use gantry_model::config::{Defaults, Instance, Node, NodeGroup};
+use gantry_model::config::{Defaults, DiskTemplate, Instance, Node, NodeGroup};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::join_names;
@@ -18,6 +18,7 @@ use gantry_placement::index::NodeIdx;
 use super::description::describe_with_online;
 use super::{built_in_options, instance_index, is_allocable};
 use crate::steps::guest;
+use crate::steps::links::RequiredSpace;
 
 /// The resources of all nodes, minus what earlier choices have taken.
 pub(crate) struct Capacity<'a> {
@@ -37,6 +38,8 @@ struct Host<'a> {
     info: &'a NodeInfo,
     free_memory_mib: u64,
     taken_disk_mib: u64,
+    /// The memory of the instances that would start here if their primary node died, by that node.
+    standby_mib: BTreeMap<NodeUuid, u64>,
 }
 
 /// The node that an instance gets.
@@ -89,8 +92,15 @@ impl<'a> Capacity<'a> {
                 && !leaving.contains(&node.uuid)
             {
                 let free_memory_mib = reservations.free_memory(node.uuid, info).0;
-                let host = Host { node, index, info, free_memory_mib, taken_disk_mib: 0 };
+                let standby_mib = BTreeMap::new();
+                let host =
+                    Host { node, index, info, free_memory_mib, taken_disk_mib: 0, standby_mib };
                 hosts.insert(node.uuid, host);
+            }
+        }
+        for instance in state.instances.values() {
+            if let Some(host) = instance.standby_node().and_then(|node| hosts.get_mut(&node)) {
+                host.stand_by_for(state, instance);
             }
         }
         let cluster = Cluster::new(description, &PrepareOptions::default()).map_err(|error| {
@@ -141,6 +151,31 @@ impl<'a> Capacity<'a> {
         self.take(instance, node, conflict)
     }
 
+    /// Chooses a node with space for the instance's asynchronous replica, and takes that space.
+    /// Nodes that keep their N+1 redundancy come first, and then those with the most spare memory.
+    pub(crate) fn place_replica(
+        &mut self,
+        instance: &Instance,
+        eligible: &dyn Fn(&Node) -> bool,
+    ) -> Result<Choice<'a>, NoTarget> {
+        let disk_mib = local_disk_mib(instance);
+        let memory_mib = min_memory(self.state, instance).0;
+        let keeps_redundancy = |host: &Host<'_>| {
+            let standby_mib = host.standby_mib.get(&instance.primary).copied().unwrap_or(0);
+            host.free_memory_mib >= standby_mib + memory_mib
+        };
+        let hosts = self.hosts_with_space(instance, disk_mib, eligible)?.into_iter();
+        let best = hosts.max_by_key(|host| (keeps_redundancy(host), host.spare_memory_mib()));
+        let best = best.ok_or(NoTarget::NoCandidate)?;
+        let conflict = (!keeps_redundancy(best)).then(|| soft_reason(FailMode::Mem).to_owned());
+        let node = best.node;
+        if let Some(host) = self.hosts.get_mut(&node.uuid) {
+            host.taken_disk_mib += disk_mib;
+            host.stand_by_for(self.state, instance);
+        }
+        Ok(Choice { node, conflict })
+    }
+
     fn find_targets(
         &self,
         instance: &Instance,
@@ -157,19 +192,30 @@ impl<'a> Capacity<'a> {
             let node = self.state.name_of_node(secondary);
             return Ok(vec![host.ok_or(NoTarget::Secondary { node })?.index]);
         }
+        let hosts = self.hosts_with_space(instance, moved_space_mib(instance), eligible)?;
+        Ok(hosts.iter().map(|host| host.index).collect())
+    }
+
+    /// The eligible nodes other than the instance's own, sorted by name. There is at least one.
+    fn hosts_with_space(
+        &self,
+        instance: &Instance,
+        needed_mib: u64,
+        eligible: &dyn Fn(&Node) -> bool,
+    ) -> Result<Vec<&Host<'a>>, NoTarget> {
         let mut hosts: Vec<&Host<'_>> = self.hosts.values().collect();
         hosts.retain(|host| host.node.uuid != instance.primary && eligible(host.node));
         hosts.sort_by(|a, b| a.node.name.cmp(&b.node.name));
         if hosts.is_empty() {
             return Err(NoTarget::NoCandidate);
         }
-        let with_space = hosts.iter().filter(|host| host.has_disk_space_for(instance));
-        let targets: Vec<NodeIdx> = with_space.map(|host| host.index).collect();
-        if targets.is_empty() {
-            let nodes = join_names(hosts.iter().map(|host| &host.node.name));
+        let (with_space, full): (Vec<_>, Vec<_>) =
+            hosts.into_iter().partition(|host| host.has_space(instance.disk_template, needed_mib));
+        if with_space.is_empty() {
+            let nodes = join_names(full.iter().map(|host| &host.node.name));
             return Err(NoTarget::DiskSpace { nodes });
         }
-        Ok(targets)
+        Ok(with_space)
     }
 
     /// The allocator counts each instance's `maxmem`. A job needs only `minmem` for a guest, and
@@ -211,20 +257,34 @@ impl<'a> Capacity<'a> {
             host.free_memory_mib = host.free_memory_mib.saturating_sub(memory_mib.into());
         }
         if instance.replica_node() != Some(host.node.uuid) {
-            host.taken_disk_mib += local_disk_mib(instance);
+            host.taken_disk_mib += moved_space_mib(instance);
         }
         Ok(Choice { node: host.node, conflict: conflict.map(str::to_owned) })
     }
 }
 
 impl Host<'_> {
-    /// If the node reports no pool for the instance's template, the job finds out.
-    fn has_disk_space_for(&self, instance: &Instance) -> bool {
-        let needed_mib = local_disk_mib(instance);
-        let pools = self.info.pools.iter().filter(|pool| pool.template == instance.disk_template);
+    /// If the node reports no pool for the template, the job finds out.
+    fn has_space(&self, template: DiskTemplate, needed_mib: u64) -> bool {
+        let pools = self.info.pools.iter().filter(|pool| pool.template == template);
         let free_mib = pools.map(|pool| pool.free.0).max();
         needed_mib == 0 || free_mib.is_none_or(|free| free >= self.taken_disk_mib + needed_mib)
     }
+
+    fn stand_by_for(&mut self, state: &ClusterState, instance: &Instance) {
+        *self.standby_mib.entry(instance.primary).or_default() += min_memory(state, instance).0;
+    }
+
+    /// What would be left if all other nodes died.
+    fn spare_memory_mib(&self) -> i128 {
+        i128::from(self.free_memory_mib) - i128::from(self.standby_mib.values().sum::<u64>())
+    }
+}
+
+/// The space that a new primary node needs at once. Some snapshots are full copies.
+fn moved_space_mib(instance: &Instance) -> u64 {
+    let with_snapshots = RequiredSpace::for_instance(instance).total().0;
+    if instance.has_local_data() { with_snapshots } else { local_disk_mib(instance) }
 }
 
 /// The size of the disks that would be copied to a new primary node.
