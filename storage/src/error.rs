@@ -144,6 +144,9 @@ pub enum StorageError {
     /// The disk size is zero.
     #[error("a disk of {size} is too small: it must have at least 1 MiB")]
     BadSize { size: MiB },
+    /// ZFS has refused a change for lack of space.
+    #[error("not enough free space for {name}: its ZFS pool is full or has reached a quota")]
+    ZfsPoolFull { name: String },
     /// There is not enough free space.
     #[error("not enough free space for {size} at {path}")]
     NoSpace {
@@ -356,9 +359,10 @@ impl StorageError {
             Self::Unresponsive { may_still_act: true, .. }
             | Self::Panicked { may_have_acted: true, .. } => FaultCode::OutcomeUnknown,
             Self::Panicked { .. } => FaultCode::InternalError,
-            Self::NoSpace { .. } | Self::CephPoolFull { .. } | Self::NoSpindles { .. } => {
-                FaultCode::InsufficientResources
-            }
+            Self::NoSpace { .. }
+            | Self::CephPoolFull { .. }
+            | Self::ZfsPoolFull { .. }
+            | Self::NoSpindles { .. } => FaultCode::InsufficientResources,
             Self::Conflict { .. } | Self::GroupExists { .. } | Self::VolumeExists { .. } => {
                 FaultCode::AlreadyExists
             }

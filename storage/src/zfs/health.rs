@@ -1,5 +1,7 @@
 //! The space and the health of pools.
 
+use std::collections::BTreeSet;
+
 use gantry_model::config::disks::StoragePool;
 use gantry_model::units::MiB;
 use gantry_model::verify::{Code, HealthCheck, HealthReport, Problem};
@@ -70,7 +72,7 @@ impl ZfsStorage {
             return Ok(());
         }
         let disks = check.disks.iter().filter_map(|disk| ZfsDisk::new(disk).ok());
-        let known: Vec<String> = disks.map(|disk| disk.volume).collect();
+        let known: BTreeSet<String> = disks.map(|disk| disk.volume).collect();
         for volume in self.tools.list("volume", "1", &parent.name).await?.unwrap_or_default() {
             if !known.contains(&volume.name) && !is_internal(&volume.name) {
                 let name = volume.name;

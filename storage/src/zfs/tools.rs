@@ -142,7 +142,7 @@ impl ZfsTools {
     ) -> Result<(), StorageError> {
         match self.run(ZFS, attempt, arguments, name).await {
             Err(error) if has_message(&error, "out of space") => {
-                Err(StorageError::NoSpace { path: name.into(), size: MiB(1), source: None })
+                Err(StorageError::ZfsPoolFull { name: name.to_owned() })
             }
             outcome => outcome.map(drop),
         }
