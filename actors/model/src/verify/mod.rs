@@ -56,6 +56,8 @@ pub struct HealthCheck {
     pub drbd_helper: Option<String>,
     /// Whether each LVM physical volume is dedicated to one disk.
     pub exclusive_storage: bool,
+    /// Whether the report needs [`HealthReport::san_volumes`].
+    pub lists_san_volumes: bool,
     /// The nodes that this node must be able to connect to.
     pub neighbors: Vec<(NodeUuid, crate::config::BulkAddress)>,
 }
@@ -85,6 +87,9 @@ pub struct HealthReport {
     pub leftovers: Vec<Problem>,
     /// What the node sees of the volume groups on a SAN.
     pub san_devices: Vec<SanDevice>,
+    /// All volumes in those groups, as `group/name`. Other nodes create them too, so only the
+    /// master can tell which are unknown.
+    pub san_volumes: Vec<String>,
     /// DRBD resources that belong to none of the disks.
     pub unknown_replicas: Vec<DiskUuid>,
     /// With exclusive storage, the sizes of the smallest and the largest device.

@@ -55,6 +55,7 @@ async fn check_storage(env: &Arc<NodeEnv>, check: &HealthCheck) -> HealthReport 
         findings.unknown_volumes.extend(part.unknown_volumes);
         findings.leftovers.extend(part.leftovers);
         findings.san_devices.extend(part.san_devices);
+        findings.san_volumes.extend(part.san_volumes);
         findings.unknown_replicas.extend(part.unknown_replicas);
         findings.device_sizes = findings.device_sizes.or(part.device_sizes);
         findings.drbd_version = findings.drbd_version.take().or(part.drbd_version);

@@ -10,11 +10,12 @@ use gantry_model::config::disks::{Lookup, StoragePool};
 use gantry_model::config::drills::drill_copy_name;
 use gantry_model::config::{Cluster, Disk, DiskTemplate, Instance, Node, Volume};
 use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
-use gantry_model::jobs::steps::StepAction;
+use gantry_model::jobs::steps::{StepAction, StepRecord};
 use gantry_model::messages::Report;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::OpCode;
 use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::DiskCreate;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::rpc::report::ReportEvent;
 use gantry_model::units::Timestamp;
@@ -46,6 +47,8 @@ impl CheckDepth {
 pub struct ActiveChanges {
     pub instances: BTreeSet<InstanceName>,
     pub nodes: BTreeSet<NodeUuid>,
+    /// The disks that they create, which the configuration may not have yet.
+    pub new_disks: BTreeSet<DiskUuid>,
 }
 
 impl ActiveChanges {
@@ -71,6 +74,8 @@ impl ActiveChanges {
                 StepAction::Call { node, .. } => Some(node),
                 _ => None,
             }));
+            let creations = op.steps.iter().filter_map(StepRecord::call::<DiskCreate>);
+            self.new_disks.extend(creations.map(|call| call.disk.uuid));
         }
         self
     }
@@ -93,6 +98,7 @@ pub fn build_health_checks(
     for node in state.nodes.values().filter(|node| !node.offline && is_selected(node.uuid)) {
         let mut check = base_health_check(state, cluster, node, &oob_programs);
         check.pools.extend(cluster_pools.needed_on(node).cloned());
+        check.lists_san_volumes = depth == CheckDepth::Live;
         checks.insert(node.uuid, check);
     }
     for instance in state.instances.values() {

@@ -1,8 +1,9 @@
 //! Compares what the nodes see of a SAN. A node alone cannot know which paths it lacks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::config::Node;
+use gantry_model::ids::DiskUuid;
 use gantry_model::san_lock;
 use gantry_model::verify::{Code, Problem, SanDevice};
 
@@ -63,6 +64,38 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     for (node, problem) in compare_views(&views) {
         findings.add(node.name.as_str(), problem);
     }
+    check_unknown_volumes(scope, findings);
+}
+
+/// Reports each unknown volume once, for the first node that sees it.
+fn check_unknown_volumes(scope: &Scope<'_>, findings: &mut Findings) {
+    let mut listed = BTreeMap::new();
+    for node in &scope.nodes {
+        let Some((_, report)) = scope.evidence.health_report(node) else { continue };
+        for volume in &report.san_volumes {
+            listed.entry(volume).or_insert(node);
+        }
+    }
+    if listed.is_empty() {
+        return;
+    }
+    // Other node groups may use the same SAN.
+    let attached = scope.state.instances.values().flat_map(|instance| &instance.disks);
+    let mut known: BTreeSet<DiskUuid> = attached.map(|disk| disk.uuid).collect();
+    known.extend(scope.state.detached.values().map(|detached| detached.disk.uuid));
+    known.extend(&scope.evidence.active_changes.new_disks);
+    for (volume, node) in listed {
+        if disk_of(volume).is_none_or(|disk| !known.contains(&disk)) {
+            let text = format!("volume {volume} on the SAN is unknown");
+            let fix = "if nobody needs its data, see \"The system ID\" in docs/san.md".to_owned();
+            findings.add_warning(Code::NodeOrphanLv, node.name.as_str(), text, fix);
+        }
+    }
+}
+
+/// The disk that a volume is named after.
+fn disk_of(volume: &str) -> Option<DiskUuid> {
+    volume.split(['/', '.']).find_map(|part| part.parse().ok())
 }
 
 #[cfg(test)]

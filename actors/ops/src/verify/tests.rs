@@ -85,6 +85,18 @@ fn a_backend_that_hangs_is_reported_once() {
     }
 }
 
+#[test]
+fn an_unknown_volume_on_a_san_is_reported_once() {
+    let findings = findings_after(|fixture| {
+        let known = format!("san/{}.disk0", fixture.instance().disks[0].uuid);
+        for node in [2, 3] {
+            let volumes = vec![known.clone(), "san/forgotten".to_owned()];
+            edit_health_report(fixture, node, |report| report.san_volumes = volumes);
+        }
+    });
+    assert_eq!(findings, ["WARNING ENODEORPHANLV node2"]);
+}
+
 // covers: S166 O6
 #[test]
 fn a_healthy_cluster_has_no_findings() {

@@ -214,6 +214,7 @@ impl SanStorage {
 
     async fn examine(
         &self,
+        check: &HealthCheck,
         pool: &StoragePool,
         report: &mut HealthReport,
     ) -> Result<(), StorageError> {
@@ -237,9 +238,14 @@ impl SanStorage {
         }
         let paths = present.iter().map(|device| device.pv_name.as_str()).collect();
         report.problems.extend(devices::find_problems(runner, group, paths).await?);
-        let volumes = self.tools.list_volumes_with_health().await?;
-        let idle = volumes.iter().filter(|volume| volume.vg_name == group && is_idle(volume));
+        let mut volumes = self.tools.list_volumes_with_health().await?;
+        volumes.retain(|volume| volume.vg_name == group);
+        let idle = volumes.iter().filter(|volume| is_idle(volume));
         report.leftovers.extend(idle.map(idle_volume_problem));
+        if check.lists_san_volumes {
+            let names = volumes.iter().map(|volume| format!("{group}/{}", volume.lv_name));
+            report.san_volumes.extend(names);
+        }
         Ok(())
     }
 }
@@ -270,11 +276,11 @@ impl Storage for SanStorage {
 
     fn check_health<'a>(
         &'a self,
-        _check: &'a HealthCheck,
+        check: &'a HealthCheck,
         pool: &'a StoragePool,
         report: &'a mut HealthReport,
     ) -> StorageFuture<'a> {
-        Box::pin(self.examine(pool, report))
+        Box::pin(self.examine(check, pool, report))
     }
 
     fn pool_space<'a>(&'a self, pool: &'a StoragePool) -> StorageFuture<'a, PoolSpace> {
