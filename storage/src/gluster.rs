@@ -19,6 +19,7 @@ use gantry_model::units::MiB;
 use gantry_model::verify::{HealthCheck, HealthReport};
 use tokio::sync::Mutex;
 
+use crate::contract::fence::Fence;
 use crate::contract::grow::Grow;
 use crate::contract::{
     AllocatedSpace, Capabilities, DiskInfo, DiskIntent, PoolSpace, Storage, recover_by_finding,
@@ -194,7 +195,7 @@ impl Storage for GlusterStorage {
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
-        Capabilities { grow: Some(self), ..Capabilities::default() }
+        Capabilities { grow: Some(self), fence: Some(self), ..Capabilities::default() }
     }
 
     fn list_pools(&self) -> BoxFuture<'_, Result<Vec<(String, PoolSpace)>, StorageError>> {
@@ -279,6 +280,16 @@ impl Grow for GlusterStorage {
         Box::pin(async {
             let (files, disk) = self.mount(disk).await?;
             files.grow(&disk).await.map_err(add_advice)
+        })
+    }
+}
+
+/// The bricks keep the locks of a dead client until its connections time out.
+impl Fence for GlusterStorage {
+    fn fence<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Vec<String>, StorageError>> {
+        Box::pin(async {
+            let (files, disk) = self.mount(disk).await?;
+            files.fence(&disk).await.map_err(add_advice)
         })
     }
 }

@@ -10,7 +10,7 @@ use gantry_model::rpc::calls::DiskFence;
 use crate::steps::activation::activation_steps;
 
 const LEASE_WAIT_MESSAGE: &str = "* waiting until the old node's locks on the disks have ended; \
-    on NFS that takes its lease, usually 90 s";
+    that usually takes 90 s on NFS, and less on Gluster";
 
 /// The steps to run just before `node` takes over the disks. Empty unless the disks are shared.
 pub(crate) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DiskKind, DiskLocation, Features, Lookup, NewDisk, Reach, Rules};
+use super::{DiskKind, DiskLocation, Features, Fencing, Lookup, NewDisk, Reach, Rules};
 use crate::config::Defaults;
 use crate::params::{InheritedValue, inherited_params};
 
@@ -82,6 +82,7 @@ pub(crate) const RULES: Rules = Rules {
         // A guest's device for Gluster has fewer features than the others, and cannot change.
         live_conversion: false,
         ignores_write_zeroes: true,
+        fencing: Fencing::LockLease,
         lookup: Lookup::Remote,
         pool_setting: Some("gluster_storage_dir"),
         ..Features::NONE
