@@ -285,3 +285,16 @@ fn an_error_cannot_control_the_terminal() {
     let no_snapshot = try_run(&cluster, "snapshot show web \u{1b}[31m");
     assert!(no_snapshot.failure(1).contains("no snapshot \\u{1b}[31m"), "{no_snapshot}");
 }
+
+#[test]
+fn a_storage_is_attached_only_if_every_node_can_use_it() {
+    let cluster = Cluster::with_nodes(2);
+    cluster.run_line("cluster modify --enabled-disk-templates file");
+    let refusal = try_run(&cluster, "storage attach zfs pool=missing --default");
+    assert!(refusal.failure(1).contains("node1.t, node2.t: ZFS pool missing"), "{refusal}");
+
+    run(&cluster, "storage attach sharedfile --default");
+    run(&cluster, "storage attach diskless");
+    let info = cluster.run_line("cluster info");
+    assert!(info.contains("enabled disk templates: sharedfile, file, diskless\n"), "{info}");
+}

@@ -118,8 +118,7 @@ impl InheritedArgs {
     pub fn diskparams(&self) -> Result<Option<BTreeMap<String, ParamTexts>>, CommandError> {
         let mut by_template: BTreeMap<String, ParamTexts> = BTreeMap::new();
         for (template, pairs) in &self.disk_parameters {
-            let label = format!("parameter of disk template {template}");
-            let values = parse_changes(&label, template_specs(template)?, pairs)?;
+            let values = parse_disk_parameter_changes(template, pairs)?;
             by_template.entry(template.clone()).or_default().extend(values);
         }
         Ok(Some(by_template).filter(|by_template| !by_template.is_empty()))
@@ -133,6 +132,15 @@ impl InheritedArgs {
     pub fn disk_state(&self) -> Result<Option<ResourceStates>, CommandError> {
         Ok(Some(parse_disk_states(&self.disk_state)?).filter(|states| !states.is_empty()))
     }
+}
+
+/// Checks changes of the parameters of one disk template.
+pub fn parse_disk_parameter_changes(
+    template: &str,
+    pairs: &KeyValues,
+) -> Result<ParamTexts, CommandError> {
+    let label = format!("parameter of disk template {template}");
+    parse_changes(&label, template_specs(template)?, pairs)
 }
 
 fn template_specs(template: &str) -> Result<&'static [InheritedSpec], CommandError> {

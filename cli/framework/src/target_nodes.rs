@@ -17,7 +17,7 @@ pub struct TargetNode {
 }
 
 /// Options that select the nodes to act on.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub struct NodesArgs {
     /// Only this node; can be repeated
     #[arg(short, long = "node", value_name = "NODE")]

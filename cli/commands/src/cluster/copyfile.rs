@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::target_nodes::{NodesArgs, fail_if_any, failure_reason};
+use gantry_framework::target_nodes::{NodesArgs, TargetNode, fail_if_any, failure_reason};
+use gantry_model::names::NodeName;
 use serde_json::json;
 
 /// The maximum size of a copied file. The file is read into memory once, so that all nodes get the
@@ -30,39 +31,60 @@ pub(crate) struct Args {
     use_replication_network: bool,
 }
 
-/// Returns the file's absolute path, content and mode.
-fn read_file(file: &Path) -> std::io::Result<(String, Vec<u8>, u32)> {
-    let metadata = file.metadata()?;
-    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
-        return Err(std::io::Error::other("it is not a regular file of up to 4 GiB"));
-    }
-    let path = std::path::absolute(file)?.into_os_string().into_string();
-    let path = path.map_err(|_| std::io::Error::other("its path is not UTF-8"))?;
-    Ok((path, std::fs::read(file)?, metadata.permissions().mode()))
+/// A file of this machine, read into memory.
+pub(crate) struct LocalFile {
+    /// It is absolute.
+    path: String,
+    content: Vec<u8>,
+    mode: u32,
 }
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (path, content, mode) = read_file(&args.file).map_err(|error| {
-        CommandError::argument(format!("cannot read {}: {error}", args.file.display()))
-    })?;
-    let nodes = args.nodes.resolve(ctx).await?;
-    let client = ctx.client().await?;
-    let mut copied = Vec::new();
-    let mut failed = Vec::new();
-    for node in &nodes {
-        if ctx.io.stderr_is_terminal {
-            ctx.show_status(&format!("Copying to {} ...", node.name))?;
+impl LocalFile {
+    pub(crate) fn read(file: &Path) -> Result<Self, CommandError> {
+        Self::try_read(file).map_err(|error| {
+            CommandError::argument(format!("cannot read {}: {error}", file.display()))
+        })
+    }
+
+    fn try_read(file: &Path) -> std::io::Result<Self> {
+        let metadata = file.metadata()?;
+        if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+            return Err(std::io::Error::other("it is not a regular file of up to 4 GiB"));
         }
-        match client.put_file(node.uuid, &path, &content, mode).await {
-            Ok(()) => copied.push(&node.name),
-            Err(error) => {
-                let name = &node.name;
+        let path = std::path::absolute(file)?.into_os_string().into_string();
+        let path = path.map_err(|_| std::io::Error::other("its path is not UTF-8"))?;
+        Ok(Self { path, content: std::fs::read(file)?, mode: metadata.permissions().mode() })
+    }
+
+    /// Returns the nodes that did not get it, after a warning for each.
+    pub(crate) async fn copy_to<'a>(
+        &self,
+        ctx: &mut Context<'_>,
+        nodes: &'a [TargetNode],
+    ) -> Result<Vec<&'a NodeName>, CommandError> {
+        let Self { path, content, mode } = self;
+        let client = ctx.client().await?;
+        let mut failed = Vec::new();
+        for TargetNode { uuid, name } in nodes {
+            if ctx.io.stderr_is_terminal {
+                ctx.show_status(&format!("Copying to {name} ..."))?;
+            }
+            if let Err(error) = client.put_file(*uuid, path, content, *mode).await {
                 let reason = failure_reason(&error);
                 ctx.warn(&format!("Copy of file {path} to node {name} failed: {reason}"))?;
                 failed.push(name);
             }
         }
+        Ok(failed)
     }
-    ctx.set_document(json!({ "path": path, "copied": copied, "failed": failed }));
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let file = LocalFile::read(&args.file)?;
+    let nodes = args.nodes.resolve(ctx).await?;
+    let failed = file.copy_to(ctx, &nodes).await?;
+    let names = nodes.iter().map(|node| &node.name);
+    let copied: Vec<_> = names.filter(|name| !failed.contains(name)).collect();
+    ctx.set_document(json!({ "path": file.path, "copied": copied, "failed": failed }));
     fail_if_any(&failed, "the file was not copied to")
 }

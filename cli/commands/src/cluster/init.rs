@@ -1,7 +1,7 @@
 //! `gantry cluster init`
 
 pub(super) mod policy;
-pub(super) mod settings;
+pub(crate) mod settings;
 
 use std::path::PathBuf;
 

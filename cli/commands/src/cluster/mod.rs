@@ -4,7 +4,7 @@ mod activate_master_ip;
 mod allocators;
 mod burnin;
 mod command;
-mod copyfile;
+pub(crate) mod copyfile;
 mod deactivate_master_ip;
 mod destroy;
 mod epo;

@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 
 use crate::instance::gantry::{create, delete, list, migrate, set, show, show_snapshot, stop};
 use crate::top::status;
-use crate::{job, node};
+use crate::{job, node, storage};
 
 /// Each is named by its noun and verb, and takes the place of a shared command with that name.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -31,6 +31,8 @@ pub(crate) enum GantryOnlyCommand {
     ShowNode(node::show::Args),
     #[command(name = "job show")]
     ShowJob(job::show::Args),
+    #[command(name = "storage attach")]
+    AttachStorage(storage::attach::Args),
     #[command(name = "cluster balance")]
     Balance(gantry_htools::BalanceArgs),
 }
@@ -49,6 +51,7 @@ impl GantryOnlyCommand {
             Self::ShowSnapshot(args) => show_snapshot::run(ctx, args).await,
             Self::ShowNode(args) => node::show::run(ctx, args).await,
             Self::ShowJob(args) => job::show::run(ctx, args).await,
+            Self::AttachStorage(args) => storage::attach::run(ctx, args).await,
             Self::Balance(args) => gantry_htools::balance_cluster(ctx, args).await,
         }
     }
@@ -58,6 +61,7 @@ impl GantryOnlyCommand {
             Self::Status(_) => "status",
             Self::ShowNode(_) => "node",
             Self::ShowJob(_) => "job",
+            Self::AttachStorage(_) => "storage",
             Self::Balance(_) => "cluster",
             _ => "instance",
         }

@@ -25,7 +25,7 @@ const NOUN_DESCRIPTIONS: &[(&str, &str)] = &[
     ("instance", "Manage instances: virtual machines and containers"),
     ("snapshot", "Take snapshots of instances, and go back to them"),
     ("backup", "Back up and restore instances"),
-    ("storage", "Show where disks are stored, and the free space"),
+    ("storage", "Attach storage, and show its free space"),
 ];
 
 /// These verbs come first under each noun.

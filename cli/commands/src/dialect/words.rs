@@ -64,6 +64,8 @@ const SHORTCUTS: &[(&str, &str)] = &[
     ("instance snapshot delete", "snapshot delete"),
     ("instance snapshot list", "snapshot list"),
     ("instance snapshot restore", "snapshot restore"),
+    ("storage add", "storage attach"),
+    ("storage create", "storage attach"),
     ("storage show", "storage list"),
     ("storage status", "storage list"),
 ];

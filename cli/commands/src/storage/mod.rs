@@ -1,5 +1,6 @@
-//! The `gantry storage` commands, also available as `gnt-storage`. Both run the same query.
+//! The `gantry storage` commands. Those on providers are also available as `gnt-storage`.
 
+pub(crate) mod attach;
 mod diagnose;
 mod info;
 

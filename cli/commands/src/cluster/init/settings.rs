@@ -26,7 +26,7 @@ use crate::cluster::allocators::AllocatorArgs;
 use crate::cluster::master_ip::{MasterIpArgs, parse_master_ip};
 
 /// The default volume group, as in Ganeti.
-const VG_DEFAULT: &str = "xenvg";
+pub(crate) const VG_DEFAULT: &str = "xenvg";
 
 /// Miscellaneous cluster settings.
 #[derive(Clone, Debug, clap::Args)]
