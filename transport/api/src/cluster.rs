@@ -1,5 +1,7 @@
 //! The cluster, its health and its balance.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -142,6 +144,9 @@ pub struct ClusterPatch {
     pub volume_group: Option<String>,
     pub file_storage_dir: Option<String>,
     pub shared_file_storage_dir: Option<String>,
+    /// Where new disks go, by disk template, such as `{"zfs": {"pool": "tank"}}`. The value
+    /// `default` resets a parameter. Every node checks a new pool.
+    pub disk_parameters: BTreeMap<String, Parameters>,
     pub auto_failover: Option<bool>,
     pub max_running_jobs: Option<u32>,
     /// The defaults of instances, such as `maxmem`.

@@ -58,6 +58,7 @@ pub(crate) async fn update(_: Arc<Call>, patch: api::ClusterPatch) -> Opcodes {
         max_running_jobs: patch.max_running_jobs,
         beparams,
         ndparams: non_empty(patch.node_parameters),
+        diskparams: Some(patch.disk_parameters).filter(|templates| !templates.is_empty()),
         ..ClusterSetParams::default()
     })
 }
