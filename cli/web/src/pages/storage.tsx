@@ -1,3 +1,4 @@
+import { Plus } from "lucide-react";
 import { action } from "../actions/action";
 import { AdminButton } from "../actions/host";
 import { reloadAll, useApi } from "../api/queries";
@@ -37,6 +38,7 @@ export function Storage() {
       <Title text="Storage">
         <button onClick={reloadAll}>Refresh</button>
         {cluster && <AdminButton action={configure(cluster)} />}
+        {cluster && <AdminButton action={attach(cluster)} isMain />}
       </Title>
       {cluster && (
         <p className="quiet">
@@ -49,6 +51,72 @@ export function Storage() {
     </>
   );
 }
+
+/** The kinds of storage that have a pool of their own, with the labels of their parameters. */
+const KINDS: Record<string, { title: string; needs: string; labels: Record<string, string> }> = {
+  zfs: {
+    title: "ZFS",
+    needs: "Each node needs a pool with this name.",
+    labels: { pool: "Pool" },
+  },
+  san: {
+    title: "SAN",
+    needs: "All nodes must be logged in, and see one empty volume group.",
+    labels: { vg: "Volume group" },
+  },
+  rbd: {
+    title: "Ceph",
+    needs: "Each node needs ceph-common, ceph.conf and the client's keyring.",
+    labels: { pool: "Pool", "user-id": "Client, such as gantry" },
+  },
+  gluster: {
+    title: "Gluster",
+    needs: "Each node needs glusterfs-client.",
+    labels: { host: "Servers, joined by +", volume: "Volume" },
+  },
+};
+
+type Attachment = {
+  template: string;
+  isDefault: boolean;
+  disk_parameters: Record<string, Record<string, string>>;
+};
+
+const attach = ({ disk_templates }: Cluster) =>
+  action<"update_cluster", Attachment>("update_cluster", {
+    verb: "Attach storage",
+    Icon: Plus,
+    title: "Attach storage",
+    values: { template: "zfs", isDefault: false },
+    body: ({ template, isDefault, disk_parameters }) => ({
+      disk_templates: [...new Set([...(isDefault ? [template] : []), ...disk_templates, template])],
+      disk_parameters: { [template]: disk_parameters[template] ?? {} },
+    }),
+    Form({ Field, values: { template = "zfs" } }) {
+      const kind = KINDS[template];
+      return (
+        <>
+          <Field.Select
+            name="template"
+            label="Kind"
+            options={Object.entries(KINDS).map(([name, { title }]) => [name, title])}
+            hint={kind?.needs}
+            wide
+          />
+          {Object.entries(kind?.labels ?? {}).map(([key, label]) => (
+            <Field.Text
+              key={`${template}.${key}`}
+              name={`disk_parameters.${template}.${key}`}
+              label={label}
+              required
+              wide
+            />
+          ))}
+          <Field.Check name="isDefault" label="Use it for new instances by default" wide />
+        </>
+      );
+    },
+  });
 
 function configure({ disk_templates, settings }: Cluster) {
   const setting = (name: string) => `${settings[name] ?? ""}`;

@@ -19,6 +19,16 @@ test("task 27: see and configure storage", async (t) => {
   assert.deepEqual((await get("cluster")).disk_templates, ["sharedfile", "file", "diskless"]);
 });
 
+test("the form that attaches a storage says what the nodes lack", async (t) => {
+  const page = await enter(t, "storage");
+  await click(page, "Attach storage");
+  await fill(page, { Kind: "san", "Volume group": "missing" });
+  await examine(page, "storage-attach");
+  await click(page, "Show the plan");
+  await see(page, /node1\.demo.*SAN group missing cannot hold disks/);
+  assert.ok(!(await get("cluster")).disk_templates.includes("san"));
+});
+
 test("task 28: set up a network with a firewall", async (t) => {
   const page = await enter(t, "networks");
   await click(page, "Create a rule set");
