@@ -99,6 +99,29 @@ fn a_frozen_node_is_switched_off_and_its_instance_fails_over() {
 
 #[test]
 #[ignore = "needs fence-agents and openipmi"]
+fn after_fencing_only_an_instance_that_allows_the_loss_starts_on_its_replica() {
+    let mut cluster = Cluster::with_nodes(3);
+    let controller = Controller::start(&cluster);
+    controller.assign_to(&cluster, "node2.t", PASSWORD);
+    for (name, loss) in [("strict", "none"), ("tolerant", "1h")] {
+        let add = "instance add -n node2.t --no-nics -H fake -t file -s 4M -o noop";
+        cluster.run_line(&format!("{add} {name}"));
+        cluster
+            .run_line(&format!("instance modify --replicate-to node3.t --max-loss {loss} {name}"));
+    }
+    cluster.run_line("cluster modify --auto-failover yes");
+    kill(Pid::from_raw(cluster.daemon_pid(2).cast_signed()), Signal::SIGSTOP).expect("stopped");
+    cluster.wait_for_exit(2);
+    let list = "instance list --no-headers --separator=: -o name,pnode,status";
+    eventually("the failover", || {
+        cluster.run_line(list).contains("tolerant:node3.t:running").then_some(())
+    });
+    assert!(cluster.run_line(list).contains("strict:node2.t:"));
+    wait_for_finding(&cluster, "--ignore-consistency");
+}
+
+#[test]
+#[ignore = "needs fence-agents and openipmi"]
 fn the_password_is_in_no_process_list_file_or_job() {
     let cluster = Cluster::with_nodes(2);
     let controller = Controller::start(&cluster);

@@ -55,3 +55,14 @@ test("task 17: add, change and remove interfaces", async (t) => {
   await change(page, "Remove");
   assert.deepEqual(await addresses(), []);
 });
+
+test("an instance gets a replica, and loses it", async (t) => {
+  await create(t, "copied", { disk_template: "file", start: false });
+  const page = await enter(t, "instances/copied");
+  await change(page, "Replicate", { inMenu: true, form: { "Node of the replica": "node3.demo" } });
+  await change(page, "Update the replica", { inMenu: true });
+  const { replica } = await instance("copied");
+  assert.deepEqual([replica.node, replica.is_current], ["node3.demo", true]);
+  await change(page, "Delete the replica", { inMenu: true });
+  assert.equal((await instance("copied")).replica, null);
+});
