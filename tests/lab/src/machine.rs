@@ -182,6 +182,21 @@ impl Machine {
         }
     }
 
+    /// Stops the whole machine, with its guests, until [`Self::thaw`].
+    pub fn freeze(&self) {
+        self.signal("STOP");
+    }
+
+    /// Lets a frozen machine continue.
+    pub fn thaw(&self) {
+        self.signal("CONT");
+    }
+
+    fn signal(&self, name: &str) {
+        let qemu = self.qemu.as_ref().expect("the machine has power");
+        Shell::host().run(&format!("kill -{name} {}", qemu.id()));
+    }
+
     /// Boots from the disks as they were left. Gantry's daemon is not started.
     pub fn power_on(&mut self) {
         self.start_qemu();

@@ -38,6 +38,11 @@ impl Machine {
         self.run("modprobe zfs; zpool create -f tank mirror /dev/vdb /dev/vdc");
     }
 
+    /// Makes that pool usable after a boot.
+    pub fn import_zfs_pool(&self) {
+        self.run("modprobe zfs; zpool import -f tank");
+    }
+
     /// Makes this machine a client of Ceph, Gluster and the provider `loop`.
     pub fn set_up_shared_storage(&self) {
         self.write("/etc/ceph/ceph.conf", CEPH_CONF);

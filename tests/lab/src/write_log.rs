@@ -8,6 +8,8 @@ pub struct WriteLog {
     last_acknowledged: u64,
     current_boot: u64,
     checked_boots: BTreeSet<u64>,
+    errors: BTreeSet<String>,
+    n_fenced_guests: usize,
 }
 
 impl WriteLog {
@@ -16,7 +18,10 @@ impl WriteLog {
     /// # Panics
     /// If the line shows that an acknowledged block is missing or damaged.
     pub fn record(&mut self, line: &str) {
-        assert!(!line.starts_with("LOST"), "the guest reports {line}");
+        if line.starts_with("LOST") {
+            self.errors.insert(line.to_owned());
+            assert!(self.errors.len() <= self.n_fenced_guests, "the guest reports {line}");
+        }
         let Some((word, number)) = line.trim().rsplit_once(' ') else { return };
         let Ok(number) = number.parse() else { return };
         match word {
@@ -34,6 +39,12 @@ impl WriteLog {
     /// Lets the next boot lack the blocks that were acknowledged after `block`.
     pub fn accept_loss_after(&mut self, block: u64) {
         self.last_acknowledged = self.last_acknowledged.min(block);
+    }
+
+    /// Lets one more guest report an error: a console also shows the earlier guests of its node. A
+    /// guest stops after an error, so that of the present one is still noticed.
+    pub fn accept_error_of_fenced_guest(&mut self) {
+        self.n_fenced_guests += 1;
     }
 
     /// The number of the last block whose write has returned.

@@ -3,99 +3,66 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-use super::{VERIFY, Writer, add_writer, n_rounds};
+use super::VERIFY;
+use super::rounds::Site;
 
-const MIGRATE: &str = "gantry instance migrate -f web1";
+const REPLICATE: &str = "gantry instance replicate web1";
 
-/// The first machine is the master. Between the rounds, the guest runs on the second.
-struct Site {
-    lab1: Machine,
-    lab2: Machine,
-    writer: Writer,
-    /// What a machine runs after a boot to find its storage.
-    activate_storage: &'static str,
+fn migrate(site: &mut Site) {
+    site.lab1.run("gantry instance migrate -f web1");
+    site.assert_guest_writes();
 }
 
-impl Site {
-    fn new(machines: [Machine; 2], template: &str, activate_storage: &'static str) -> Self {
-        form_cluster(&machines, &format!("--enabled-disk-templates {template}"));
-        let [lab1, lab2] = machines;
-        add_writer(&lab1, "-n lab2");
-        lab1.run("gantry instance modify --replicate-to lab1 --every 10s web1");
-        Self { lab1, lab2, writer: Writer::default(), activate_storage }
-    }
+/// The guest may lose only what it has written since the start of the last complete round.
+fn lose_primary(site: &mut Site) {
+    let replicated = site.writer.read_console(&site.lab1);
+    site.lab1.run(REPLICATE);
+    site.lab1.submit(REPLICATE);
+    site.lab2.power_off();
+    site.set_offline("yes");
+    site.lab1.assert_fails("gantry instance failover -f web1", r"loses up to \d+ seconds");
+    site.lab1.run("gantry instance failover -f --ignore-consistency web1");
+    site.writer.0.accept_loss_after(replicated);
+    site.assert_guest_boots();
 
-    fn migrate(&mut self) {
-        self.lab1.run(MIGRATE);
-        self.writer.assert_continues(&self.lab1);
-    }
+    site.power_on();
+    site.set_offline("no");
+    site.lab1.wait_for(VERIFY, "drop-old-disks web1");
+    site.lab1.run("gantry instance drop-old-disks -f web1");
+    migrate(site);
+}
 
-    fn power_on(&mut self) {
-        self.lab2.power_on();
-        self.lab2.run(self.activate_storage);
-        self.lab2.start_daemon();
-    }
+fn lose_replica(site: &mut Site) {
+    migrate(site);
+    site.lab1.submit(REPLICATE);
+    site.lab2.power_off();
+    site.assert_guest_writes();
+    site.power_on();
+    site.lab1.wait_for(REPLICATE, "Compared");
+    migrate(site);
+}
 
-    /// The guest may lose only what it has written since the start of the last complete round.
-    fn lose_primary(&mut self) {
-        let replicated = self.writer.read_console(&self.lab1);
-        self.lab1.run("gantry instance replicate web1");
-        self.lab1.submit("gantry instance replicate web1");
-        self.lab2.power_off();
-        self.lab1.run("gantry node modify -f --offline yes lab2");
-        self.lab1.assert_fails("gantry instance failover -f web1", "loses up to \\d+ seconds");
-        self.lab1.run("gantry instance failover -f --ignore-consistency web1");
-        self.writer.0.accept_loss_after(replicated);
-        self.writer.assert_boots(&self.lab1);
+fn freeze_replica(site: &mut Site) {
+    migrate(site);
+    site.lab1.submit(REPLICATE);
+    site.lab2.freeze();
+    site.assert_guest_writes();
+    site.lab2.thaw();
+    site.lab1.wait_for(REPLICATE, "Compared");
+    migrate(site);
+}
 
-        self.power_on();
-        self.lab1.run("gantry node modify -f --offline no lab2");
-        self.lab1.wait_for(VERIFY, "drop-old-disks web1");
-        self.lab1.run("gantry instance drop-old-disks -f web1");
-        self.migrate();
-    }
+fn restart_on_replica(site: &mut Site) {
+    site.lab1.run("gantry instance failover -f --shutdown-timeout 0 web1");
+    site.assert_guest_boots();
+    migrate(site);
+}
 
-    fn lose_replica(&mut self) {
-        self.migrate();
-        self.lab1.submit("gantry instance replicate web1");
-        self.lab2.power_off();
-        self.writer.assert_continues(&self.lab1);
-        self.power_on();
-        self.lab1.wait_for("gantry instance replicate web1", "Compared");
-        self.migrate();
-    }
-
-    fn freeze_replica(&mut self) {
-        self.migrate();
-        self.lab1.submit("gantry instance replicate web1");
-        self.lab2.run("pkill -STOP -fx 'gantry daemon'");
-        self.writer.assert_continues(&self.lab1);
-        self.lab2.run("pkill -CONT -fx 'gantry daemon'");
-        self.lab1.wait_for("gantry instance replicate web1", "Compared");
-        self.migrate();
-    }
-
-    fn restart_on_replica(&mut self) {
-        self.lab1.run("gantry instance failover -f --shutdown-timeout 0 web1");
-        self.writer.assert_boots(&self.lab1);
-        self.migrate();
-    }
-
-    fn run_rounds(mut self) {
-        let faults = [
-            Self::restart_on_replica,
-            Self::lose_primary,
-            Self::freeze_replica,
-            Self::lose_replica,
-        ];
-        for fault in faults.into_iter().cycle().take(n_rounds()) {
-            self.writer.assert_continues(&self.lab1);
-            fault(&mut self);
-        }
-        self.writer.assert_nothing_is_lost(&self.lab1);
-        self.lab1.remove_guest();
-        self.lab1.run(VERIFY).assert_lacks("is unknown");
-    }
+fn run_rounds(machines: [Machine; 2], template: &str, connect_storage: fn(&Machine)) {
+    form_cluster(&machines, &format!("--enabled-disk-templates {template}"));
+    let site = Site::new(machines, connect_storage);
+    site.lab1.run("gantry instance modify --replicate-to lab1 --every 1m web1");
+    site.run(&[restart_on_replica, lose_primary, freeze_replica, lose_replica]);
 }
 
 fn with_volume_groups() -> [Machine; 2] {
@@ -104,10 +71,14 @@ fn with_volume_groups() -> [Machine; 2] {
     machines
 }
 
+fn activate_volumes(lab: &Machine) {
+    lab.run("vgchange -q -ay");
+}
+
 #[test]
 #[ignore = "needs the lab"]
 fn rounds_on_plain() {
-    Site::new(with_volume_groups(), "plain", "vgchange -q -ay").run_rounds();
+    run_rounds(with_volume_groups(), "plain", activate_volumes);
 }
 
 #[test]
@@ -117,7 +88,7 @@ fn rounds_on_thin() {
     for machine in &machines {
         machine.run("lvcreate -q -T -L 128M xenvg/thin");
     }
-    Site::new(machines, "thin", "vgchange -q -ay").run_rounds();
+    run_rounds(machines, "thin", activate_volumes);
 }
 
 #[test]
@@ -125,5 +96,5 @@ fn rounds_on_thin() {
 fn rounds_on_zfs() {
     let machines = boot(Hardware::Zfs);
     machines.iter().for_each(Machine::create_zfs_pool);
-    Site::new(machines, "zfs", "modprobe zfs; zpool import -f tank").run_rounds();
+    run_rounds(machines, "zfs", Machine::import_zfs_pool);
 }

@@ -2,6 +2,7 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
+use super::rounds::Site;
 use super::{VERIFY, Writer, add_writer};
 
 /// For `osd class dir`, see `findings/ceph-osd-relative-class-dir.sh`.
@@ -48,7 +49,7 @@ rbd pool init vms"#;
 const KEYRING: &str = "/etc/ceph/ceph.client.gantry.keyring";
 
 const ATTACH: &str =
-    "gantry cluster modify --enabled-disk-templates rbd,file -D rbd:pool=vms,user-id=gantry";
+    "GANTRY_DIALECT=gantry gantry storage attach rbd pool=vms,user-id=gantry --default";
 
 const ADD: &str = "gantry instance add --no-nics --no-install -t rbd -n lab1";
 
@@ -73,8 +74,7 @@ fn set_rights(lab: &Machine, mon: &str, osd: &str) {
 fn a_guest_outlives_an_osd_and_its_old_node_is_blocklisted() {
     let [lab1, lab2] = cluster();
     lab1.assert_fails(ATTACH, "lab2.example: Ceph pool vms cannot hold disks.* has no key");
-    lab1.run(&format!("chmod 600 {KEYRING}; gantry cluster copyfile {KEYRING}"));
-    lab1.run(ATTACH);
+    lab1.run(&format!("chmod 600 {KEYRING}; {ATTACH} --copy-file {KEYRING}"));
     add_writer(&lab1, "-t rbd -n lab1");
     let mut writer = Writer::default();
     writer.assert_continues(&lab1);
@@ -135,4 +135,43 @@ fn verify_names_missing_rights_and_a_full_pool() {
     lab.assert_fails("gantry instance snapshot web1", "is full or has reached its quota");
     lab.remove_guest();
     lab.run("rbd ls vms").assert_is("");
+}
+
+/// The daemons talk over UDP, so this cuts only the storage.
+const CUT_TCP: &str = "nft 'add table ip cut
+add chain ip cut out { type filter hook output priority 0; }
+add rule ip cut out ip daddr 192.0.2.1 meta l4proto tcp drop'";
+
+fn lose_network_and_an_osd(site: &mut Site) {
+    site.lab2.run(CUT_TCP);
+    site.lab1.run("ceph osd down 2; gantry debug delay 5");
+    site.lab2.run("nft delete table ip cut");
+}
+
+/// The old guest runs again afterwards, and would damage the blocks of the new one.
+fn fail_over_from_a_frozen_machine(site: &mut Site) {
+    site.lab2.freeze();
+    site.set_offline("yes");
+    site.lab1.run("gantry instance failover -f -n lab1 web1").assert_matches("blocklisted");
+    site.assert_guest_boots();
+    site.lab2.thaw();
+    site.lab2.wait_for("dmesg", "I/O error, dev rbd");
+    site.writer.0.accept_error_of_fenced_guest();
+    site.set_offline("no");
+    site.lab2.wait_for("pgrep -c qemu-system || true", "^0$");
+    site.migrate_to("lab2");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn rounds_of_power_cuts_lost_paths_and_frozen_nodes() {
+    let machines = cluster();
+    machines[0].run(&format!("chmod 600 {KEYRING}; {ATTACH} --copy-file {KEYRING}"));
+    machines[1].run("sync");
+    Site::new(machines, |_| {}).run(&[
+        Site::cut_power_and_fail_over,
+        lose_network_and_an_osd,
+        Site::migrate_there_and_back,
+        fail_over_from_a_frozen_machine,
+    ]);
 }

@@ -2,7 +2,8 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-use super::{PORTALS, VERIFY, Writer, add_writer, export_lun, log_in};
+use super::rounds::Site;
+use super::{PORTALS, VERIFY, Writer, add_writer, export_lun, log_in, lose_each_path};
 
 fn start_writer(lab: &Machine, template: &str) -> Writer {
     form_cluster(std::slice::from_ref(lab), &format!("--enabled-disk-templates {template}"));
@@ -71,4 +72,44 @@ fn full_metadata_pause_the_guest_until_they_grow() {
     lab.wait_for("gantry instance info web1", "it is paused");
     lab.run("lvextend -q --poolmetadatasize +8M xenvg/thin; gantry instance startup web1");
     lab.wait_for_guest_boot(1);
+}
+
+/// A snapshot that is taken while the array is degraded must be complete after a power cut.
+fn lose_disk_of_array(site: &mut Site) {
+    site.lab2.run("mdadm /dev/md0 --fail /dev/vdb");
+    site.lab1.run("gantry instance snapshot web1 a");
+    site.cut_power_and_restart();
+    site.lab1.run("gantry instance list-snapshots web1").assert_matches(" ready$");
+    site.lab1.run("gantry instance remove-snapshot -f web1 a");
+    site.lab2.run("mdadm /dev/md0 --add /dev/vdb; mdadm --wait /dev/md0 || true");
+}
+
+/// The guest's node has its volume group on a mirror of a local disk and a LUN with two paths.
+#[test]
+#[ignore = "needs the lab"]
+fn rounds_of_power_cuts_lost_paths_and_frozen_nodes() {
+    let machines = boot(Hardware::Storage);
+    let [lab1, lab2] = &machines;
+    export_lun(lab1);
+    lab1.create_volume_group();
+    log_in(lab2);
+    lab2.run(
+        "modprobe raid1
+         mdadm --create /dev/md0 --run --assume-clean -l1 -n2 -z 160M /dev/mapper/3* /dev/vdb
+         vgcreate -q xenvg /dev/md0",
+    );
+    form_cluster(&machines, "--enabled-disk-templates plain");
+    let assemble = |lab: &Machine| {
+        log_in(lab);
+        lab.run(
+            "modprobe raid1; mdadm --stop --scan
+             mdadm --assemble --run /dev/md0 /dev/mapper/3* /dev/vdb; vgchange -q -ay",
+        );
+    };
+    Site::new(machines, assemble).run(&[
+        lose_disk_of_array,
+        |site| lose_each_path(&site.lab1, &site.lab2),
+        Site::migrate_there_and_back,
+        Site::freeze_machine,
+    ]);
 }

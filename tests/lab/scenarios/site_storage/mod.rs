@@ -4,6 +4,7 @@ mod async_replicas;
 mod ceph;
 mod gluster;
 mod lvm;
+mod rounds;
 mod san;
 mod zfs;
 
@@ -58,9 +59,14 @@ fn wait_for_both_paths(lab: &Machine) {
     lab.wait_for("multipath -ll | grep -c 'active ready'", "^2$");
 }
 
-/// How many faults a long scenario causes. `ROUNDS` overrides it.
-fn n_rounds() -> usize {
-    std::env::var("ROUNDS").map_or(20, |text| text.parse().expect("ROUNDS is a number"))
+/// Takes each path of a machine away in turn, while the disk of `web1` grows.
+fn lose_each_path(master: &Machine, node: &Machine) {
+    for portal in PORTALS {
+        node.run(&format!("iscsiadm -m node -p {portal} --logout"));
+        master.run("gantry instance grow-disk web1 0 4M");
+        node.run(&format!("iscsiadm -m node -p {portal} --login"));
+        wait_for_both_paths(node);
+    }
 }
 
 /// Follows the writes of `web1`.

@@ -2,11 +2,10 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-use super::{
-    PORTALS, VERIFY, Writer, add_writer, export_lun, log_in, n_rounds, wait_for_both_paths,
-};
+use super::rounds::Site;
+use super::{PORTALS, VERIFY, Writer, add_writer, export_lun, log_in, lose_each_path};
 
-const ATTACH: &str = "gantry cluster modify --enabled-disk-templates san,file -D san:vg=san";
+const ATTACH: &str = "GANTRY_DIALECT=gantry gantry storage attach san vg=san --default";
 const CREATE_GROUP: &str = "vgcreate -q -y san /dev/mapper/3*";
 const ADD_EMPTY: &str = "gantry instance add --no-nics --no-install --no-start -s 4M";
 const N_ACTIVE: &str = "dmsetup ls | grep -c ^san- || true";
@@ -55,6 +54,11 @@ fn a_volume_is_zeroed_and_active_only_where_its_guest_runs() {
     lab1.run("blockdev --getsize64 /dev/san/*").assert_is("16777216");
     lab1.run("tail -c 12M /dev/san/* | tr -d '\\0' | wc -c").assert_is("0");
     lab1.run(VERIFY).assert_lacks("SAN|san/");
+    let as_owner = r#"--config "global/system_id_source='lvmlocal' local/system_id='$owner'""#;
+    let owner = "owner=$(vgs --foreign --noheadings -o systemid san | xargs)";
+    lab2.run(&format!("{owner}; lvcreate {as_owner} -an -Zn -L 4M -n forgotten san"));
+    lab1.run(VERIFY).assert_matches("WARNING: .* volume san/forgotten on the SAN is unknown");
+    lab2.run(&format!("{owner}; lvremove {as_owner} -y san/forgotten"));
 
     lab2.run(&format!("iscsiadm -m node -p {} --logout", PORTALS[0]));
     lab1.wait_for(VERIFY, "node lab2.example: device .* has 1 of the 2 paths");
@@ -106,44 +110,16 @@ fn nobody_changes_the_metadata_while_a_command_of_another_node_hangs() {
 
 #[test]
 #[ignore = "needs the lab"]
-fn no_write_is_lost_in_rounds_of_power_cuts_lost_paths_and_frozen_daemons() {
-    let [lab1, mut lab2] = cluster();
-    add_writer(&lab1, "-n lab2");
-    let mut writer = Writer::default();
-    let migrate = |node: &str| lab1.run(&format!("gantry instance migrate -f -n {node} web1"));
-    for round in 0..n_rounds() {
-        writer.assert_continues(&lab1);
-        match round % 4 {
-            0 => {
-                lab2.power_off();
-                lab1.run("gantry node modify -f --offline yes lab2");
-                lab1.run("gantry instance failover -f --ignore-consistency -n lab1 web1");
-                writer.assert_boots(&lab1);
-                lab2.power_on();
-                log_in(&lab2);
-                lab2.run("vgchange -aay || true");
-                lab2.run(N_ACTIVE).assert_is("0");
-                lab2.start_daemon();
-                lab1.run("gantry node modify -f --offline no lab2");
-                migrate("lab2");
-            }
-            1 => {
-                let portal = PORTALS[round / 4 % 2];
-                lab2.run(&format!("iscsiadm -m node -p {portal} --logout"));
-                lab1.run("gantry instance grow-disk web1 0 4M");
-                lab2.run(&format!("iscsiadm -m node -p {portal} --login"));
-                wait_for_both_paths(&lab2);
-            }
-            2 => {
-                migrate("lab1");
-                migrate("lab2");
-            }
-            _ => {
-                lab2.run("pkill -STOP -fx 'gantry daemon'");
-                lab1.run(&format!("{ADD_EMPTY} -n lab1 other; gantry instance remove -f other"));
-                lab2.run("pkill -CONT -fx 'gantry daemon'");
-            }
-        }
-    }
-    writer.assert_nothing_is_lost(&lab1);
+fn rounds_of_power_cuts_lost_paths_and_frozen_nodes() {
+    let connect = |lab: &Machine| {
+        log_in(lab);
+        lab.run("vgchange -aay || true");
+        lab.run(N_ACTIVE).assert_is("0");
+    };
+    Site::new(cluster(), connect).run(&[
+        Site::cut_power_and_fail_over,
+        |site| lose_each_path(&site.lab1, &site.lab2),
+        Site::migrate_there_and_back,
+        Site::freeze_machine,
+    ]);
 }

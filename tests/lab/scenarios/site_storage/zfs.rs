@@ -2,9 +2,10 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-use super::{VERIFY, Writer, add_writer, n_rounds};
+use super::rounds::Site;
+use super::{VERIFY, Writer, add_writer};
 
-const ATTACH: &str = "gantry cluster modify --enabled-disk-templates zfs,file";
+const ATTACH: &str = "GANTRY_DIALECT=gantry gantry storage attach zfs --default";
 const ADD_EMPTY: &str = "gantry instance add --no-nics --no-install --no-start -n lab1";
 const STOP: &str = "gantry instance shutdown --timeout 0 web1";
 const LIST: &str = "zfs list -H -o name -t volume,snapshot";
@@ -97,7 +98,7 @@ fn a_missing_full_or_degraded_pool_is_named() {
     lab1.create_zfs_pool();
     lab1.assert_fails(ATTACH, "lab2.example: ZFS pool tank cannot hold disks: ZFS is not loaded");
     lab2.create_zfs_pool();
-    lab1.assert_fails(&format!("{ATTACH} -D zfs:pool=tank/vms"), "zfs create tank/vms");
+    lab1.assert_fails(&format!("{ATTACH} pool=tank/vms"), "zfs create tank/vms");
     lab1.run(ATTACH);
     add_writer(lab1, "-n lab1");
     let mut writer = Writer::default();
@@ -148,32 +149,18 @@ fn a_discard_by_qemu_frees_space() {
 
 #[test]
 #[ignore = "needs the lab"]
-fn no_write_is_lost_in_rounds_of_power_cuts_moves_and_frozen_daemons() {
-    let [lab1, mut lab2] = cluster();
-    add_writer(&lab1, "-n lab2");
-    let mut writer = Writer::default();
-    for round in 0..n_rounds() {
-        writer.assert_continues(&lab1);
-        match round % 4 {
-            0 | 2 => {
-                lab2.power_off();
-                lab2.power_on();
-                lab2.run("modprobe zfs; zpool import -f tank");
-                lab2.start_daemon();
-                lab1.run("gantry instance startup web1");
-                writer.assert_boots(&lab1);
-            }
-            1 => {
-                lab1.run("gantry instance move -f --live -n lab1 web1");
-                lab1.run("gantry instance move -f --live -n lab2 web1");
-            }
-            _ => {
-                lab2.run("pkill -STOP -fx 'gantry daemon'; zpool offline tank /dev/vdc");
-                lab2.run("zpool online tank /dev/vdc; pkill -CONT -fx 'gantry daemon'");
-                lab1.run("gantry instance snapshot web1 a");
-                lab1.run("gantry instance remove-snapshot -f web1 a");
-            }
-        }
-    }
-    writer.assert_nothing_is_lost(&lab1);
+fn rounds_of_power_cuts_lost_disks_and_frozen_nodes() {
+    Site::new(cluster(), Machine::import_zfs_pool).run(&[
+        Site::cut_power_and_restart,
+        take_snapshot_without_a_disk,
+        Site::migrate_there_and_back,
+        Site::freeze_machine,
+    ]);
+}
+
+fn take_snapshot_without_a_disk(site: &mut Site) {
+    site.lab2.run("zpool offline tank /dev/vdc");
+    site.lab1.run("gantry instance snapshot web1 a");
+    site.lab2.run("zpool online tank /dev/vdc");
+    site.lab1.run("gantry instance remove-snapshot -f web1 a");
 }
