@@ -13,6 +13,9 @@ pub(super) const NETWORKS: [(&str, &str); 2] = [("big", "10.9.0.0/24"), ("small"
 
 const QUOTA: &str = "quota";
 
+/// The only template here that has no snapshots.
+const SAN: &str = "san";
+
 type Effect = Box<dyn FnOnce(&mut Model)>;
 
 /// A command line of `gantry`.
@@ -103,6 +106,11 @@ impl<'a> Chooser<'a> {
     /// Whether the instance runs, and its hypervisor cannot copy its disks meanwhile.
     fn cannot_copy(&self, instance: &Instance) -> bool {
         instance.is_running && self.site.is_simulated()
+    }
+
+    /// Whether the instance runs, and its storage cannot take a snapshot to copy from.
+    fn cannot_clone(&self, instance: &Instance) -> bool {
+        self.cannot_copy(instance) || (instance.is_running && instance.template == SAN)
     }
 
     fn free_name(&mut self) -> Option<String> {
@@ -213,7 +221,7 @@ fn clone(chooser: &mut Chooser<'_>) -> Option<Command> {
     let line = format!("instance clone -t {template} -n {nodes} {option} {from} {name}");
     let copy = source.copy(template, disks.clone());
     let command = Command::new(line, move |model| drop(model.instances.insert(name, copy)));
-    let is_live = option.is_empty() && chooser.cannot_copy(source);
+    let is_live = option.is_empty() && chooser.cannot_clone(source);
     Some(command.unless(source.is_in_project, QUOTA).unless(is_live, "shut it down first"))
 }
 
@@ -269,7 +277,9 @@ fn take_snapshot(chooser: &mut Chooser<'_>) -> Option<Command> {
     let disks = instance.disks.clone();
     let effect =
         move |model: &mut Model| drop(model.instance(&name).snapshots.insert(snapshot, disks));
-    let command = Command::new(line, effect).unless(instance.is_in_project, QUOTA);
+    let command = Command::new(line, effect)
+        .unless(instance.is_in_project, QUOTA)
+        .unless(instance.template == SAN, "have no snapshots");
     Some(command.unless(chooser.cannot_copy(instance), "shut it down first").commuting())
 }
 
@@ -418,9 +428,12 @@ fn convert(chooser: &mut Chooser<'_>) -> Option<Command> {
     let involves_drbd = [template, instance.template].contains(&"drbd");
     let command = Command::new(line, move |model| model.instance(&name).template = template)
         .unless(instance.has_replica, "the replica of instance")
+        .unless(template == SAN && !instance.snapshots.is_empty(), "snapshots")
         .unless(involves_drbd && instance.is_running, "change its disk template")
         .unless(chooser.cannot_copy(instance), "change its disk template");
-    Some(Command { commutes: !involves_drbd, is_live: instance.is_running, ..command })
+    // A snapshot that comes at the same time may succeed or not.
+    let commutes = !involves_drbd && ![template, instance.template].contains(&SAN);
+    Some(Command { commutes, is_live: instance.is_running, ..command })
 }
 
 fn relocate(chooser: &mut Chooser<'_>) -> Option<Command> {

@@ -18,7 +18,7 @@ pub(super) struct Instance {
 
 impl Instance {
     pub(super) fn has_local_disks(&self) -> bool {
-        matches!(self.template, "file" | "thin")
+        matches!(self.template, "file" | "thin" | "zfs")
     }
 
     /// A snapshot has the disks that existed then, and later ones were added behind them.
