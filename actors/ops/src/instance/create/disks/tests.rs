@@ -90,6 +90,23 @@ fn a_volume_that_is_in_use_or_missing_is_not_adopted() {
     assert!(text.ends_with("is a disk of instance web1"), "{text}");
 }
 
+#[test]
+fn the_volume_of_a_snapshot_or_a_replica_cannot_be_adopted() {
+    let fixture = crate::samples::async_replicas::with_replica();
+    let instance = fixture.instance();
+    let snapshot = instance.volumes(instance.primary)[0].snapshot_volume_name("1");
+    let replica = instance.async_replica.as_ref().expect("it has one");
+    let copy = replica.disks[0].location.logical_volumes()[0].1.to_owned();
+    for (node, name) in [("node2", snapshot), ("node3", copy)] {
+        let mut op = InstanceCreate { instance_name: "web2".parse().expect("valid"), ..adopt() };
+        op.pnode = node.parse().ok();
+        op.disks.truncate(1);
+        op.disks[0].adopt = Some(name);
+        let (_, text) = fixture.check_error(op);
+        assert!(text.contains("is a snapshot or a replica of instance web1"), "{text}");
+    }
+}
+
 // covers: S78
 #[test]
 fn disk_options_must_suit_the_template() {

@@ -71,6 +71,7 @@ pub(super) fn plan(
             let text = format!("{} is a disk of instance {}", volume.location, owner.name);
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
+        check_not_a_copy(state, node, &volume.location)?;
         let mut detached = state
             .detached
             .values()
@@ -100,6 +101,30 @@ pub(super) fn plan(
         })?;
     }
     Ok(adopted.into_iter().map(|disk| disk.location).collect())
+}
+
+/// Refuses a volume that holds a snapshot or a replica of an instance.
+fn check_not_a_copy(state: &ClusterState, node: &Node, volume: &DiskLocation) -> Result<(), Fault> {
+    let lv_names = volume.logical_volumes();
+    for instance in state.instances.values() {
+        let is_snapshot = instance.volumes(node.uuid).iter().any(|disk| {
+            let prefix = disk.snapshot_volume_name("");
+            lv_names.iter().any(|(_, name)| name.starts_with(&prefix))
+        });
+        let replica = instance.async_replica.iter().filter(|replica| replica.node == node.uuid);
+        let is_replica = replica
+            .flat_map(|replica| &replica.disks)
+            .any(|copy| copy.location.logical_volumes().iter().any(|name| lv_names.contains(name)));
+        if is_snapshot || is_replica {
+            let text = format!(
+                "{volume} is a snapshot or a replica of instance {}; `gnt-instance clone` makes a \
+                 copy",
+                instance.name
+            );
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the step that adopts an existing volume. Its undo restores the volume's old name.
