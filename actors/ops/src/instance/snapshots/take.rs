@@ -7,7 +7,7 @@ use gantry_model::config::{
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, SnapshotUuid};
-use gantry_model::jobs::steps::{Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::InstanceTakeSnapshot;
 use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use gantry_model::rpc::facts::{FactQuery, Facts};
@@ -41,6 +41,16 @@ fn next_name(instance: &Instance) -> String {
 
 fn find_snapshot_record(done: &[StepRecord]) -> Option<&StepRecord> {
     done.iter().find(|record| record.call::<InstanceSnapshot>().is_some())
+}
+
+fn leftover_step(target: &SnapshotPlan) -> Step {
+    let name = &target.snapshot.name;
+    let warning = format!(
+        " - WARNING: Snapshot {name} stays listed as incomplete; remove it with `gnt-instance \
+         remove-snapshot {} {name}`",
+        target.instance.name
+    );
+    Step::new("keep the incomplete snapshot", StepAction::Config(Vec::new())).with_message(warning)
 }
 
 /// Checks that each node can hold one more copy of the disks, if a snapshot is such a copy.
@@ -174,10 +184,11 @@ impl LogicalUnit for InstanceTakeSnapshot {
             take.may_fail().undone_if_canceled(remove.clone()),
         ];
         if find_snapshot_record(done).is_some_and(StepRecord::has_failed) {
-            steps.extend([
-                Step::new(format!("clean up snapshot {name}"), remove),
-                target.forget_step(),
-            ]);
+            // The job must end with the first failure, which is the cause.
+            let is_left =
+                done.iter().any(|record| record.step.action == remove && record.has_failed());
+            steps.push(Step::new(format!("clean up snapshot {name}"), remove).may_fail());
+            steps.push(if is_left { leftover_step(target) } else { target.forget_step() });
         } else {
             let capture = find_snapshot_record(done)
                 .and_then(StepRecord::answer::<InstanceSnapshot>)

@@ -126,25 +126,36 @@ fn a_snapshot_whose_removal_has_begun_cannot_be_used() {
     assert!(error_message(&fixture, snapshot_op("REVERT", "old")).contains("incomplete"));
 }
 
-#[test]
-fn a_snapshot_that_fails_is_forgotten_and_its_job_fails() {
+/// Takes a snapshot whose first calls fail with these messages. Returns the job's error, and the
+/// snapshots that remain.
+fn take_with_failures(messages: &[&str]) -> (String, Vec<String>) {
     let mut fixture = with_stopped(File);
     let op = snapshot_op("TAKE", "a");
     let plan = fixture.check(&op).expect("possible");
-    let full = Fault::new(FaultCode::WrongState, "full");
+    let mut faults = messages.iter().map(|message| Fault::new(FaultCode::WrongState, *message));
     let mut journal: Vec<StepRecord> = Vec::new();
     let fault = loop {
         match crate::next(&op, &plan, &journal) {
             Ok(gantry_engine::jobs::NextStep::Step(step)) => {
                 fixture.execute(&step.action).expect("done");
-                let failed = step.may_fail.then(|| StepResult::Failed(full.clone()));
+                let failed = step.may_fail.then(|| faults.next()).flatten().map(StepResult::Failed);
                 let record = completed_record(*step);
                 journal.push(StepRecord { result: failed.or(record.result), ..record });
             }
             other => break other.expect_err("it has failed"),
         }
     };
-    assert_eq!((fault.message, names(&fixture)), (full.message, Vec::new()));
+    (fault.message, names(&fixture))
+}
+
+#[test]
+fn a_snapshot_that_fails_is_forgotten_and_its_job_fails() {
+    assert_eq!(take_with_failures(&["full"]), ("full".into(), Vec::new()));
+}
+
+#[test]
+fn a_failed_cleanup_keeps_the_snapshot_and_the_first_error() {
+    assert_eq!(take_with_failures(&["full", "busy"]), ("full".into(), vec!["a".into()]));
 }
 
 fn set(fixture: &mut Fixture, name: &str, value: &str) {
