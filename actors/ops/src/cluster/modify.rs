@@ -91,7 +91,7 @@ impl LogicalUnit for ClusterSetParams {
         let mut queries = node_checks::queries(self, state);
         let new = settings::apply(self, cluster)?;
         queries.extend(storage::queries(state, cluster, &new));
-        queries.extend(storage_clusters::queries(state, cluster, &new));
+        queries.extend(storage_clusters::queries(self, state, cluster, &new));
         Ok(queries)
     }
 
@@ -104,7 +104,7 @@ impl LogicalUnit for ClusterSetParams {
             new.settings.set_master_ip(master_ip);
         }
         lines.extend(storage::check(state, facts, cluster, &new)?);
-        lines.extend(storage_clusters::check(state, facts, cluster, &new)?);
+        lines.extend(storage_clusters::check(self, state, facts, cluster, &new)?);
         lines.extend(defaults::apply(self, state, cluster, &mut new)?);
         lines.extend(node_checks::check(self, state, facts)?);
         if self.auto_failover == Some(true) {

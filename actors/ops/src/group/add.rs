@@ -2,7 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{GroupSettings, NodeGroup};
+use gantry_model::config::{Defaults, GroupSettings, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
@@ -11,6 +11,7 @@ use gantry_model::opcodes::GroupAdd;
 use gantry_model::rpc::facts::Facts;
 
 use crate::steps::guest;
+use crate::steps::pools::check_san_is_separate;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
 
 impl LogicalUnit for GroupAdd {
@@ -37,7 +38,9 @@ impl LogicalUnit for GroupAdd {
             super::apply_changes(&self.clone().into(), cluster, GroupSettings::default())?;
         super::watchdog::check_enabling(state, &GroupSettings::default(), &settings)?;
         let uuid = GroupUuid(guest::derive_uuid(facts, "group", 0));
-        Ok(NodeGroup { settings, ..NodeGroup::new(uuid, name.clone(), facts.now) })
+        let group = NodeGroup { settings, ..NodeGroup::new(uuid, name.clone(), facts.now) };
+        check_san_is_separate(Defaults { cluster, group: Some(&group) })?;
+        Ok(group)
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&NodeGroup>) -> Option<Hook> {

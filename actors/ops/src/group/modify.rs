@@ -2,7 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{AllocPolicy, NodeGroup};
+use gantry_model::config::{AllocPolicy, Defaults, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
@@ -17,6 +17,7 @@ use super::watchdog;
 use crate::steps::guest;
 use crate::steps::pending::affected_guests_note;
 use crate::steps::policy::new_violations_warning;
+use crate::steps::pools::check_san_is_separate;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, log_entry, wrong_input};
 
 /// The changed group, and lines for the job log about the instances that it affects.
@@ -61,6 +62,7 @@ impl LogicalUnit for GroupSetParams {
             state.instances_in(group.uuid).map(|instance| (instance.as_ref(), &old, &new));
         let warning = new_violations_warning(instances, cluster);
         let group = NodeGroup { settings, ..group.clone() };
+        check_san_is_separate(Defaults { cluster, group: Some(&group) })?;
         let note = affected_guests_note(state, |after| {
             after.groups.insert(group.uuid, group.clone().into());
         });

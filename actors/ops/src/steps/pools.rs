@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::StoragePool;
-use gantry_model::config::{Cluster, Defaults, Node};
+use gantry_model::config::{Cluster, Defaults, DiskTemplate, Node};
+use gantry_model::errors::Fault;
 use gantry_model::ids::GroupUuid;
+
+use crate::wrong_input;
 
 /// The pools of each node group: those for new disks, and those that hold disks of its instances.
 /// Any node of the group may have to take such an instance over.
@@ -39,4 +42,16 @@ pub(crate) fn for_new_disks(defaults: Defaults<'_>) -> impl Iterator<Item = Stor
     let enabled = defaults.cluster.enabled_disk_templates.iter();
     let named = enabled.filter(|template| template.has_pool_parameters());
     named.map(move |template| StoragePool::for_new_disks(*template, None, defaults))
+}
+
+/// Refuses one volume group for both the SAN and local disks. The SAN's first disk would take the
+/// group away from them, and until then they would change its metadata without the lock.
+pub(crate) fn check_san_is_separate(defaults: Defaults<'_>) -> Result<(), Fault> {
+    let Some(local) = &defaults.cluster.settings.vg_name else { return Ok(()) };
+    if for_new_disks(defaults).any(|pool| pool == StoragePool::named(DiskTemplate::San, local)) {
+        return Err(wrong_input(format!(
+            "volume group {local} cannot be both the SAN's (vg) and that of local disks (vg_name)"
+        )));
+    }
+    Ok(())
 }

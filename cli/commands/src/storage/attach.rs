@@ -54,8 +54,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::argument(text));
     }
     let mut diskparams = None;
-    if let Some(KeyValuesArgument(pairs)) = &args.parameters {
-        let values = parse_disk_parameter_changes(template.as_str(), pairs)?;
+    // Even without values, this makes the nodes try a pool that is attached already.
+    if args.parameters.is_some() || template.has_pool_parameters() {
+        let pairs = args.parameters.clone().map(|KeyValuesArgument(pairs)| pairs);
+        let values = parse_disk_parameter_changes(template.as_str(), &pairs.unwrap_or_default())?;
         diskparams = Some(BTreeMap::from([(template.to_string(), values)]));
     }
     copy_files(ctx, &args).await?;
@@ -69,6 +71,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     } else if !enabled.contains(&template) {
         enabled.push(template);
     }
+    let is_default = enabled.first() == Some(&template);
     let op = ClusterSetParams {
         enabled_disk_templates: Some(enabled),
         vg_name: args.vg_name.or_else(|| needs_group.then(|| VG_DEFAULT.to_owned())),
@@ -76,7 +79,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ..ClusterSetParams::default()
     };
     let request = ctx.request(op, &args.job.op_options());
-    run_one(ctx, request, args.job.submit).await.map(drop)
+    if run_one(ctx, request, args.job.submit).await?.is_some() && !ctx.json() {
+        let usage =
+            if is_default { "by default".into() } else { format!("with --storage {template}") };
+        ctx.print_line(&format!("New instances use it {usage}"))?;
+    }
+    Ok(())
 }
 
 async fn copy_files(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {

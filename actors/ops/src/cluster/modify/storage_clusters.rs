@@ -1,9 +1,10 @@
 //! Checks that every node can use a pool of Ceph, Gluster, ZFS or a SAN before disks go there.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{Cluster, Defaults, Node};
+use gantry_model::config::{Cluster, Defaults, DiskTemplate, Node};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::verify::{Code, HealthCheck, Problem};
 
@@ -16,10 +17,23 @@ use crate::{format_names, wrong_state};
 const STORAGE_CODES: [Code; 3] =
     [Code::NodeStorage, Code::NodeFileStoragePaths, Code::GroupStorage];
 
-/// The check of the pools that are new for `node`; `None` if there are none.
-fn query_for(state: &ClusterState, node: &Node, old: &Cluster, new: &Cluster) -> Option<FactQuery> {
+/// Whether the opcode enables a template and gives its parameters, even if they stay the same.
+fn attaches(op: &ClusterSetParams, template: DiskTemplate) -> bool {
+    op.enabled_disk_templates.is_some()
+        && op.diskparams.as_ref().is_some_and(|given| given.contains_key(template.as_str()))
+}
+
+/// The check of the pools that are new for `node`, or attached again; `None` if there are none.
+fn query_for(
+    op: &ClusterSetParams,
+    state: &ClusterState,
+    node: &Node,
+    old: &Cluster,
+    new: &Cluster,
+) -> Option<FactQuery> {
     let group = state.groups.get(&node.group).map(AsRef::as_ref);
-    let known: Vec<_> = pools::for_new_disks(Defaults { cluster: old, group }).collect();
+    let mut known: Vec<_> = pools::for_new_disks(Defaults { cluster: old, group }).collect();
+    known.retain(|pool| !attaches(op, pool.template()));
     let pools = pools::for_new_disks(Defaults { cluster: new, group });
     let pools: Vec<_> = pools.filter(|pool| !known.contains(pool)).collect();
     if pools.is_empty() {
@@ -29,27 +43,32 @@ fn query_for(state: &ClusterState, node: &Node, old: &Cluster, new: &Cluster) ->
 }
 
 pub(super) fn queries(
+    op: &ClusterSetParams,
     state: &ClusterState,
     old: &Cluster,
     new: &Cluster,
 ) -> Vec<(NodeUuid, FactQuery)> {
-    let query = |node: &Node| Some((node.uuid, query_for(state, node, old, new)?));
+    let query = |node: &Node| Some((node.uuid, query_for(op, state, node, old, new)?));
     online_hosts(state).filter_map(query).collect()
 }
 
 /// Refuses a pool that a node cannot use, and names all that is missing on all nodes. Returns
 /// warnings about the state of the storage, and about nodes that could not be queried.
 pub(super) fn check(
+    op: &ClusterSetParams,
     state: &ClusterState,
     facts: &Facts,
     old: &Cluster,
     new: &Cluster,
 ) -> Result<Vec<String>, Fault> {
+    for group in state.groups.values() {
+        pools::check_san_is_separate(Defaults { cluster: new, group: Some(group) })?;
+    }
     let mut warnings = Vec::new();
     let mut found = Vec::new();
     let mut san_views = Vec::new();
     for node in online_hosts(state) {
-        let Some(query) = query_for(state, node, old, new) else { continue };
+        let Some(query) = query_for(op, state, node, old, new) else { continue };
         let Some(Fact::HealthReport(report)) = facts.get(node.uuid, &query) else {
             warnings.push(format!(" - WARNING: Node {} could not check the storage", node.name));
             continue;

@@ -10,6 +10,7 @@ use gantry_model::rpc::facts::Fact;
 use gantry_model::verify::{Code, HealthReport, Problem};
 
 use crate::fixture::{FakeNodes, Fixture, all_steps, node_id, node_name};
+use crate::samples::disks::with_lvm;
 use crate::samples::{
     auto_failover, create, create_mirrored, failover, set_pool_size, with_oob_helper,
 };
@@ -265,4 +266,32 @@ fn a_degraded_storage_cluster_is_accepted_with_a_warning() {
     let problem = Problem::new(Code::GroupStorage, "an OSD is down".into(), "start it".into());
     let log = enable_rbd_despite(&problem).expect("accepted");
     assert_eq!(log.matches("WARNING: an OSD is down; start it").count(), 1, "{log}");
+}
+
+fn attach_san(group: &str) -> ClusterSetParams {
+    let parameters = BTreeMap::from([("vg".to_owned(), group.to_owned())]);
+    ClusterSetParams {
+        enabled_disk_templates: Some(vec![DiskTemplate::Plain, DiskTemplate::San]),
+        diskparams: Some(BTreeMap::from([("san".to_owned(), parameters)])),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn the_san_and_local_disks_cannot_share_a_volume_group() {
+    let mut fixture = with_lvm();
+    assert!(fixture.check_error(attach_san("vg0")).1.contains("cannot be both"));
+    fixture.run(attach_san("san"));
+    let local = ClusterSetParams { vg_name: Some("san".into()), ..Default::default() };
+    assert!(fixture.check_error(local).1.contains("cannot be both"));
+}
+
+#[test]
+fn attaching_a_storage_again_checks_it_again() {
+    let mut fixture = with_lvm();
+    fixture.run(attach_san("san"));
+    let problems = vec![Problem::new(Code::NodeStorage, "it has no LUN".into(), "log in".into())];
+    let report = HealthReport { problems, ..FakeNodes::healthy_report() };
+    fixture.nodes.health_reports.insert(node_id(2), report);
+    assert!(fixture.check_error(attach_san("san")).1.contains("node2: it has no LUN"));
 }
