@@ -23,6 +23,9 @@ use crate::error::StorageError;
 /// This program provides all LVM commands.
 pub(crate) const LVM: &str = "/sbin/lvm";
 
+/// How the versions of `lvextend` say that a volume already has the size.
+const ALREADY_EXTENDED: [&str; 2] = ["matches existing size", "No size change"];
+
 const DEVICES_FILE: &str = "/etc/lvm/devices/system.devices";
 const CONFIG_FILES: [&str; 3] = ["/etc/lvm/lvm.conf", "/etc/lvm/lvmlocal.conf", DEVICES_FILE];
 
@@ -388,6 +391,10 @@ impl LvmTools {
             let devices = devices.iter().map(String::as_str);
             match self.run("lvextend", arguments.into_iter().chain(devices)).await {
                 Ok(_) => return Ok(()),
+                // The command of a daemon that has died may have finished meanwhile.
+                Err(error) if ALREADY_EXTENDED.iter().any(|text| output_contains(&error, text)) => {
+                    return Ok(());
+                }
                 Err(error) if output_contains(&error, "nsufficient") => {}
                 Err(error) => return Err(lvm_error("extend", &name)(error)),
             }
