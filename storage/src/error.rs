@@ -60,7 +60,7 @@ pub enum StorageError {
         cluster: String,
     },
     /// The volume group does not exist.
-    #[error("there is no volume group {name} on this node")]
+    #[error("there is no volume group {name} on this node; `vgs` there lists its groups")]
     NoGroup { name: String },
     /// The volume group to be created already exists.
     #[error("volume group {name} already exists on this node")]

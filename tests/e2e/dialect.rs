@@ -297,4 +297,5 @@ fn a_storage_is_attached_only_if_every_node_can_use_it() {
     run(&cluster, "storage attach diskless");
     let info = cluster.run_line("cluster info");
     assert!(info.contains("enabled disk templates: sharedfile, file, diskless\n"), "{info}");
+    assert_eq!(run(&cluster, "storage list --no-headers -o type node1"), "file\nsharedfile");
 }

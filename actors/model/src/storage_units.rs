@@ -76,6 +76,13 @@ impl StorageKind {
         }
     }
 
+    /// The kinds that hold the disks of `templates`, each once.
+    #[must_use]
+    pub fn for_templates(templates: &[DiskTemplate]) -> Vec<Self> {
+        let kinds: Vec<_> = templates.iter().copied().filter_map(Self::for_template).collect();
+        Self::ALL.into_iter().filter(|kind| kinds.contains(kind)).collect()
+    }
+
     /// The disk template that uses this kind of unit.
     #[must_use]
     pub fn template(self) -> DiskTemplate {

@@ -111,7 +111,7 @@ impl ZfsStorage {
         let root = root_of(pool);
         let fix = match health::find_parent(&all, root) {
             Some(_) => format!("run `zfs create {pool}`"),
-            None => format!("run `zpool import {root}`, or create it with `zpool create`"),
+            None => format!("run `zpool import {root}`; only a new pool needs `zpool create`"),
         };
         let reason = format!("{pool} does not exist on this node; {fix}");
         Err(StorageError::NotSetUp { reason })

@@ -52,7 +52,12 @@ async fn list_units(
         StorageKind::LvmPv => require_volume_groups(&*storage)?.list_physical_volumes().await,
         StorageKind::LvmVg => require_volume_groups(&*storage)?.list_groups().await,
         StorageKind::File | StorageKind::SharedFile | StorageKind::Zfs => {
-            Ok(storage.list_pools().await?.into_iter().map(to_unit).collect())
+            let mut units = Vec::from_iter(storage.list_pools().await?.into_iter().map(to_unit));
+            // This names a pool that is missing.
+            let mut unlisted = pools.to_vec();
+            unlisted.retain(|pool| units.iter().all(|unit| unit.name != pool.name()));
+            units.extend(measure_pools(&*storage, &unlisted).await?);
+            Ok(units)
         }
         StorageKind::Rados | StorageKind::Gluster | StorageKind::San => {
             measure_pools(&*storage, pools).await

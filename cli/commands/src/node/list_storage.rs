@@ -1,9 +1,11 @@
 //! The `gantry node list-storage` command.
 
 use gantry_framework::context::Context;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::CommandError;
 use gantry_framework::listing::rows::{Column, column};
 use gantry_framework::parse::ParseError;
+use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeQueryStorage;
 use gantry_model::query::{Cell, FieldKind};
 use gantry_model::storage_units::StorageKind;
@@ -18,7 +20,7 @@ use super::on_nodes::{OnNodesArgs, Row, list_on_nodes};
 pub(crate) struct Args {
     /// Type of storage: file, sharedfile, lvm-vg, lvm-pv, rados, gluster, zfs or san
     ///
-    /// The default is the storage of the cluster's default disk template.
+    /// The default is all enabled ones; in Ganeti's dialect, that of the default template.
     #[arg(short = 't', long, value_name = "TYPE", value_parser = parse_storage_kind)]
     storage_type: Option<StorageKind>,
     #[command(flatten)]
@@ -46,9 +48,31 @@ const COLUMNS: &[Column<Row>] = &[
     column!("allocatable", "Allocatable", Bool, |row| cell(row, 6)),
 ];
 
+/// The kinds to list. With `None`, the master takes that of the default disk template.
+async fn select_kinds(
+    ctx: &mut Context<'_>,
+    named: Option<StorageKind>,
+) -> Result<Vec<Option<StorageKind>>, CommandError> {
+    if named.is_none() && ctx.dialect == Dialect::Gantry {
+        let cluster = ctx.client().await?.query_cluster().await?.cluster;
+        let enabled = StorageKind::for_templates(&cluster.enabled_disk_templates);
+        if !enabled.is_empty() {
+            return Ok(enabled.into_iter().map(Some).collect());
+        }
+    }
+    Ok(vec![named])
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let storage_type = args.storage_type;
-    let op =
-        |output_fields, nodes| NodeQueryStorage { output_fields, storage_type, nodes, name: None };
-    list_on_nodes(ctx, COLUMNS, args.on_nodes, op).await
+    let kinds = select_kinds(ctx, args.storage_type).await?;
+    let ops = |fields: Vec<String>, nodes: Vec<NodeName>| {
+        let op = |storage_type| NodeQueryStorage {
+            output_fields: fields.clone(),
+            storage_type,
+            nodes: nodes.clone(),
+            name: None,
+        };
+        kinds.into_iter().map(op).collect()
+    };
+    list_on_nodes(ctx, COLUMNS, args.on_nodes, ops).await
 }

@@ -26,17 +26,20 @@ pub(super) struct OnNodesArgs {
     priority: PriorityArgs,
 }
 
-/// Builds an opcode from the column names and the nodes, runs it, and prints the rows.
+/// Builds opcodes from the column names and the nodes, runs them, and prints all their rows.
 pub(super) async fn list_on_nodes<O: Operation<Output = Rows>>(
     ctx: &mut Context<'_>,
     columns: &[Column<Row>],
     args: OnNodesArgs,
-    op: impl FnOnce(Vec<String>, Vec<NodeName>) -> O,
+    ops: impl FnOnce(Vec<String>, Vec<NodeName>) -> Vec<O>,
 ) -> Result<(), CommandError> {
     let names: Vec<String> = args.names.iter().map(ToString::to_string).collect();
     ctx.record_typed_names(Resource::Node, &names);
     let fields = columns.iter().map(|column| column.name.to_owned()).collect();
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
-    let rows = run_query(ctx, op(fields, args.names), &options).await?;
+    let mut rows = Vec::new();
+    for op in ops(fields, args.names) {
+        rows.extend(run_query(ctx, op, &options).await?);
+    }
     show_rows_with_units(ctx, columns, &rows, &args.list, args.units)
 }

@@ -41,6 +41,6 @@ const COLUMNS: &[Column<Row>] = &[
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let op = |output_fields, nodes| NodeQueryvols { output_fields, nodes };
-    list_on_nodes(ctx, COLUMNS, args.on_nodes, op).await
+    let ops = |output_fields, nodes| vec![NodeQueryvols { output_fields, nodes }];
+    list_on_nodes(ctx, COLUMNS, args.on_nodes, ops).await
 }

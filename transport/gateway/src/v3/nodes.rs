@@ -192,9 +192,8 @@ pub(crate) async fn forecast(call: Call) -> ApiResult<Json<api::Forecast>> {
 
 pub(crate) async fn list_storage(call: Call) -> ApiResult<JsonList<api::StorageUnit>> {
     let templates = call.client.query_cluster().await?.cluster.enabled_disk_templates;
-    let kinds = Vec::from_iter(templates.into_iter().filter_map(StorageKind::for_template));
     let mut units = Vec::new();
-    for kind in StorageKind::ALL.into_iter().filter(|kind| kinds.contains(kind)) {
+    for kind in StorageKind::for_templates(&templates) {
         let output_fields = views::texts(["node", "name", "size", "used", "free", "allocatable"]);
         let op = NodeQueryStorage {
             output_fields,
