@@ -104,8 +104,9 @@ fn after_fencing_only_an_instance_that_allows_the_loss_starts_on_its_replica() {
     let controller = Controller::start(&cluster);
     controller.assign_to(&cluster, "node2.t", PASSWORD);
     for (name, loss) in [("strict", "none"), ("tolerant", "1h")] {
-        let add = "instance add -n node2.t --no-nics -H fake -t file -s 4M -o noop";
+        let add = "instance add -n node2.t --no-nics -H fake -t file -s 4M -o noop --no-install";
         cluster.run_line(&format!("{add} {name}"));
+        cluster.run_line(&format!("instance startup {name}"));
         cluster
             .run_line(&format!("instance modify --replicate-to node3.t --max-loss {loss} {name}"));
     }
