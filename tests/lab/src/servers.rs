@@ -60,7 +60,10 @@ impl Machine {
             "mkdir -p /srv/nfs /run/rpcbind; modprobe nfsd; mount -t nfsd nfsd /proc/fs/nfsd; \
              rpcbind",
         );
-        self.run("exportfs -o rw,no_root_squash,no_subtree_check,fsid=0 192.0.2.0/24:/srv/nfs");
+        // ZFS drops exports that are not in this file when a pool is created.
+        let export = "/srv/nfs 192.0.2.0/24(rw,no_root_squash,no_subtree_check,fsid=0)";
+        self.write("/etc/exports", export);
+        self.run("exportfs -r");
         self.run("rpc.mountd; rpc.nfsd --grace-time 10 4");
     }
 

@@ -92,6 +92,8 @@ fn rounds_of_power_cuts_lost_paths_and_frozen_nodes() {
     let [lab1, lab2] = &machines;
     export_lun(lab1);
     lab1.create_volume_group();
+    // After a boot, udev would assemble the array from one path before multipath has claimed it.
+    lab2.run("ln -s /dev/null /etc/udev/rules.d/64-md-raid-assembly.rules; sync");
     log_in(lab2);
     lab2.run(
         "modprobe raid1
@@ -102,14 +104,14 @@ fn rounds_of_power_cuts_lost_paths_and_frozen_nodes() {
     let assemble = |lab: &Machine| {
         log_in(lab);
         lab.run(
-            "modprobe raid1; mdadm --stop --scan
+            "modprobe raid1
              mdadm --assemble --run /dev/md0 /dev/mapper/3* /dev/vdb; vgchange -q -ay",
         );
     };
     Site::new(machines, assemble).run(&[
         lose_disk_of_array,
         |site| lose_each_path(&site.lab1, &site.lab2),
-        Site::migrate_there_and_back,
+        Site::move_there_and_back,
         Site::freeze_machine,
     ]);
 }

@@ -62,10 +62,17 @@ impl Site {
         self.assert_guest_writes();
     }
 
-    /// Local disks are copied.
+    /// For shared storage.
     pub(super) fn migrate_there_and_back(&mut self) {
         self.migrate_to("lab1");
         self.migrate_to("lab2");
+    }
+
+    /// For local storage.
+    pub(super) fn move_there_and_back(&mut self) {
+        for node in ["lab1", "lab2"] {
+            self.lab1.run(&format!("gantry instance move -f --live -n {node} web1"));
+        }
     }
 
     /// For shared storage.

@@ -153,7 +153,7 @@ fn rounds_of_power_cuts_lost_disks_and_frozen_nodes() {
     Site::new(cluster(), Machine::import_zfs_pool).run(&[
         Site::cut_power_and_restart,
         take_snapshot_without_a_disk,
-        Site::migrate_there_and_back,
+        Site::move_there_and_back,
         Site::freeze_machine,
     ]);
 }
