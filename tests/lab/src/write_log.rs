@@ -42,7 +42,7 @@ impl WriteLog {
     }
 
     /// Lets one more guest report an error: a console also shows the earlier guests of its node. A
-    /// guest stops after an error, so that of the present one is still noticed.
+    /// guest stops after an error, so an error of the running guest is still noticed.
     pub fn accept_error_of_fenced_guest(&mut self) {
         self.n_fenced_guests += 1;
     }

@@ -48,7 +48,7 @@ const COLUMNS: &[Column<Row>] = &[
     column!("allocatable", "Allocatable", Bool, |row| cell(row, 6)),
 ];
 
-/// The kinds to list. With `None`, the master takes that of the default disk template.
+/// The kinds to list. `None` stands for the storage of the default disk template.
 async fn select_kinds(
     ctx: &mut Context<'_>,
     named: Option<StorageKind>,

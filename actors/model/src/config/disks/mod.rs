@@ -177,12 +177,7 @@ macro_rules! templates {
             $name $({ $($(#[$field_doc])* $field: $type,)* })?,)*
         }
 
-        /// The name of a disk's volume in LVM or ZFS.
-fn volume_name(disk: DiskUuid, index: u32) -> String {
-    format!("{disk}.disk{index}")
-}
-
-impl DiskLocation {
+        impl DiskLocation {
             /// The template of a disk at this location.
             #[must_use]
             pub fn template(&self) -> DiskTemplate {
@@ -385,6 +380,11 @@ impl std::fmt::Display for DiskTemplate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(self.as_str())
     }
+}
+
+/// The name of a disk's volume in LVM or ZFS.
+fn volume_name(disk: DiskUuid, index: u32) -> String {
+    format!("{disk}.disk{index}")
 }
 
 impl DiskLocation {
