@@ -137,6 +137,11 @@ pub enum ConfigDelta {
     /// Changes nothing. Refused if the instances that should run on the node may together use more
     /// than `limit`, which means that another job has taken the memory since the decision.
     MemoryCheck { node: NodeUuid, limit: MiB },
+    /// Changes nothing. Refused unless the object has the expected version.
+    Expect(crate::objects::Expectation),
+    /// Records a request that is not a job, so that it is not carried out twice. Refused if it is
+    /// known, or if its idempotency key was used for another request.
+    Request(#[cfg_attr(feature = "schema", schemars(with = "String"))] gantry_wire::RequestId),
     /// An instance is removed.
     InstanceRemove { instance: InstanceUuid },
     /// A disk that was detached from its instance is kept in the configuration.

@@ -169,6 +169,8 @@ pub enum FaultDetail {
     CanceledByCluster,
     /// A project has too little of this quota left or, with `None`, does not exist.
     ClaimRefused(Option<crate::accounts::QuotaKind>),
+    /// The idempotency key of a request belongs to another request.
+    KeyReused,
     /// The innermost message is Ganeti's, which scripts match. This says the same to a person.
     PlainWords(String),
 }

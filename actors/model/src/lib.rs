@@ -31,6 +31,7 @@ pub mod messages;
 pub mod metrics_text;
 pub mod names;
 pub mod notifications;
+pub mod objects;
 pub mod oob;
 pub mod opcodes;
 pub mod params;

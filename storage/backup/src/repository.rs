@@ -527,6 +527,7 @@ impl OpenRepository {
     }
 
     /// Lists all backups of `instance`, or without one the latest backup of each instance.
+    /// With an `id`, only that backup is listed.
     ///
     /// # Errors
     /// [`BackupError::Io`] if the repository is unreachable, and [`BackupError::Settings`] if there
@@ -534,8 +535,10 @@ impl OpenRepository {
     pub fn read_catalog(
         &self,
         instance: Option<&InstanceName>,
+        id: Option<BackupId>,
     ) -> RepositoryResult<Vec<BackupInfo>> {
-        let entries = self.list_entries(instance)?;
+        let mut entries = self.list_entries(instance)?;
+        entries.retain(|entry| id.is_none_or(|id| id == entry.id));
         let groups = entries.chunk_by(|a, b| instance.is_none() && a.owner == b.owner);
         let rows: Vec<_> = groups.filter_map(|group| Some((group.last()?, group.len()))).collect();
         if rows.len() > CATALOG_ROWS_MAX {

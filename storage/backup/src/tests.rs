@@ -184,7 +184,7 @@ impl Fixture {
 
     /// The bytes that the latest backup has read and sent.
     fn bytes_read_and_sent(&self) -> [usize; 2] {
-        let latest = self.open().read_catalog(None).expect("listed").remove(0);
+        let latest = self.open().read_catalog(None, None).expect("listed").remove(0);
         [latest.read_bytes as usize, latest.sent_bytes as usize]
     }
 }
@@ -310,7 +310,7 @@ fn a_backup_fails_if_the_repository_was_pruned_meanwhile() {
     create.step().expect("its blobs are stored");
     fixture.remove_backups(&[]).expect("pruned");
     assert!(matches!(run(create), Err(BackupError::Pruning)));
-    assert_eq!(fixture.open().read_catalog(None).expect("listed"), []);
+    assert_eq!(fixture.open().read_catalog(None, None).expect("listed"), []);
 }
 
 #[test]
@@ -442,7 +442,7 @@ fn fixture_with_damaged_latest(damage: fn(&OpenRepository, &str) -> io::Result<(
 fn damaged_in_catalog(fixture: &Fixture) -> Vec<bool> {
     fixture
         .open()
-        .read_catalog(Some(&web1()))
+        .read_catalog(Some(&web1()), None)
         .expect("listed")
         .iter()
         .map(|row| row.is_damaged)

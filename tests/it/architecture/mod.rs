@@ -70,9 +70,17 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("gantry-client", &["gantry-model", "gantry-link", "gantry-wire"]),
+    ("gantry-manifest", &["gantry-api", "gantry-model", "gantry-client", "gantry-wire"]),
     (
         "gantry-gateway",
-        &["gantry-api", "gantry-model", "gantry-client", "gantry-http", "gantry-wire"],
+        &[
+            "gantry-api",
+            "gantry-manifest",
+            "gantry-model",
+            "gantry-client",
+            "gantry-http",
+            "gantry-wire",
+        ],
     ),
     (
         "gantry-adopt",

@@ -69,6 +69,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     let entries = [
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
+        entry::<gantry_model::messages::QueryVersion>(&to),
         entry::<QueryTable>(&to),
         entry::<gantry_model::messages::GetInstances>(&to),
         entry::<QueryFields>(&to),

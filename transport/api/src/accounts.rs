@@ -58,6 +58,8 @@ pub struct Token {
     pub right: Right,
     /// The only project that it works in.
     pub project: Option<String>,
+    /// The token that has created it. It expires no later, and is revoked with it.
+    pub parent: Option<Uuid>,
     pub created: Time,
     pub expires: Time,
 }
@@ -72,7 +74,7 @@ pub struct NewToken {
     pub right: Right,
     /// The only project that it works in.
     pub project: Option<String>,
-    /// The default is 90.
+    /// The default is 90. If a token asks, the new one expires with it at the latest.
     #[schemars(range(min = 1, max = 3650))]
     pub valid_days: Option<u32>,
     /// The default is the user who asks. Another one needs `write`.
@@ -109,6 +111,7 @@ pub struct Project {
 
 /// A user in a project.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Member {
     pub user: String,
     pub role: Role,
@@ -132,7 +135,6 @@ pub struct Membership {
 
 /// The most that all instances of a project may have together. Null means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
 pub struct Quota {
     pub instances: Option<u64>,
     pub vcpus: Option<u64>,
@@ -151,7 +153,7 @@ pub struct Resources {
     pub snapshots: u64,
 }
 
-/// A project without members.
+/// A new project.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewProject {
@@ -164,11 +166,44 @@ pub struct NewProject {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProjectPatch {
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub networks: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub images: Option<Vec<String>>,
     /// An empty text means the cluster's default.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_template: Option<String>,
-    /// Replaces all limits.
-    pub quota: Option<Quota>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota: Option<QuotaPatch>,
+    /// Replaces all members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub members: Option<Vec<Member>>,
+}
+
+/// Changes to a quota. A limit that is left out stays as it is, and null removes one.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct QuotaPatch {
+    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instances: Option<Option<u64>>,
+    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vcpus: Option<Option<u64>>,
+    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_mib: Option<Option<u64>>,
+    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_mib: Option<Option<u64>>,
+    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<Option<u64>>,
+}
+
+/// Tells a field that is null from one that is left out.
+fn given<'de, D: serde::Deserializer<'de>>(value: D) -> Result<Option<Option<u64>>, D::Error> {
+    Option::deserialize(value).map(Some)
 }

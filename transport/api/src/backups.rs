@@ -10,6 +10,8 @@ use crate::{Consistency, Time};
 pub struct Repository {
     pub name: String,
     pub location: String,
+    /// For S3.
+    pub region: Option<String>,
     pub schedule: Option<String>,
     pub time_zone: String,
     /// The schedule covers the instances with this tag, or else all.
@@ -41,6 +43,20 @@ pub struct Retention {
     pub monthly: u32,
 }
 
+/// Changes to how many backups are kept. The numbers that are left out stay as they are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RetentionPatch {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub daily: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub weekly: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub monthly: Option<u32>,
+}
+
 /// A new repository, or one that exists already and is added to this cluster.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -68,20 +84,28 @@ pub struct NewRepository {
 #[serde(default, deny_unknown_fields)]
 pub struct RepositoryPatch {
     /// A cron expression, `@daily`, times such as `02:30,14:30`, or `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
     /// Such as `Europe/Berlin`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// An empty text means all instances.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub tag: Option<String>,
-    pub keep: Option<Retention>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<RetentionPatch>,
     /// In the form of `schedule`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub drill_schedule: Option<String>,
     /// A regular expression for the serial console. An empty text means the guest agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub drill_pattern: Option<String>,
     /// The repository whose backups the schedule copies to this one, or `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<String>,
     /// For an S3 bucket with object lock: for how many days what is removed or replaced stays
     /// readable. Nobody can shorten a lock. 0 stops locking.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub lock_days: Option<u32>,
 }
 

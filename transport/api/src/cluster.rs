@@ -25,6 +25,17 @@ pub struct Cluster {
     pub hypervisors: Vec<String>,
     /// The enabled ones; the first is the default.
     pub disk_templates: Vec<String>,
+    pub volume_group: Option<String>,
+    pub file_storage_dir: String,
+    pub shared_file_storage_dir: String,
+    /// Those that differ from their defaults, by disk template.
+    pub disk_parameters: BTreeMap<String, Parameters>,
+    pub auto_failover: bool,
+    pub max_running_jobs: u32,
+    /// The defaults of instances.
+    pub backend_parameters: Parameters,
+    /// Those that differ from their defaults.
+    pub node_parameters: Parameters,
     /// The names of the node groups.
     pub groups: Vec<String>,
     /// The number of instances with each status.

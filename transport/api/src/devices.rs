@@ -26,6 +26,7 @@ pub struct Disk {
 pub struct NewDisk {
     #[schemars(range(min = 1))]
     pub size_mib: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
 
@@ -78,17 +79,26 @@ pub enum AntiSpoof {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewInterface {
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
     /// An address, `pool` or `none`. With a `network` that has a subnet, the default is `pool`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub ip: Option<String>,
     /// An address, `pool` or `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub ip6: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub mac: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The bridge of an interface without a network.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub vlan: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub antispoof: Option<AntiSpoof>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_sets: Option<Vec<String>>,
 }
 

@@ -36,11 +36,13 @@ pub struct NewImage {
     /// A URL, or an absolute path on the master.
     pub source: String,
     /// The SHA-256 or SHA-512 of the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum: Option<String>,
     /// The URL of a list such as `SHA256SUMS`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub checksums: Option<String>,
     /// Accepts a download without a checksum.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_verify: bool,
 }
 

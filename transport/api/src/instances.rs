@@ -95,11 +95,25 @@ pub struct Instance {
     /// Whether requests that would destroy its data are refused.
     pub protected: bool,
     /// The other settings that differ from their defaults, such as `start_order`.
+    #[schemars(with = "crate::parameters::InstanceSettings")]
     pub settings: Parameters,
     /// Each of those settings, even if it has its default, with its meaning.
     pub all_settings: Vec<Parameter>,
-    pub hypervisor_parameters: Vec<Parameter>,
-    pub backend_parameters: Vec<Parameter>,
+    /// Those that it sets itself, each in its usual spelling: `false` for `no`.
+    #[schemars(with = "crate::parameters::HypervisorParameters")]
+    pub hypervisor_parameters: Parameters,
+    /// Each parameter, even if it is inherited, with its meaning.
+    pub all_hypervisor_parameters: Vec<Parameter>,
+    /// Those that it sets itself.
+    #[schemars(with = "crate::parameters::BackendParameters")]
+    pub backend_parameters: Parameters,
+    pub all_backend_parameters: Vec<Parameter>,
+    /// The one that it was created with.
+    pub profile: Option<crate::Profile>,
+    /// Null unless it is installed from an image. A password is part of `user_data`, as a hash.
+    pub login: Option<crate::GuestLogin>,
+    /// Whether it should run.
+    pub start: bool,
     /// Its own public ones.
     pub os_parameters: Parameters,
     pub last_backup: Option<Time>,

@@ -15,11 +15,14 @@ pub struct NewJob {
     pub ops: Vec<Object>,
 }
 
-/// The job is stored. It can still fail.
+/// The answer to a change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Submitted {
-    /// The id for `/3/jobs/{job_id}`.
-    pub job: u64,
+    /// The id for `/3/jobs/{job_id}`. The job is stored, but can still fail. Null if the change
+    /// needs no job, and is complete.
+    pub job: Option<u64>,
+    /// False if the object was as requested already.
+    pub changed: bool,
 }
 
 /// The outcome of a request to cancel a job.
@@ -67,6 +70,37 @@ pub struct Job {
     pub ops: Vec<Op>,
     /// The jobs that it has submitted. They can still fail after this one has succeeded.
     pub follow_ups: Vec<u64>,
+    /// What its opcodes that have succeeded have created.
+    pub created: Vec<Created>,
+}
+
+/// Something that a job has created.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Created {
+    pub kind: CreatedKind,
+    /// Where it can be read, such as `/3/instances/web1`.
+    pub path: String,
+    /// Not all kinds have one.
+    pub uuid: Option<uuid::Uuid>,
+}
+
+/// The kinds of things that jobs create.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CreatedKind {
+    Instance,
+    Disk,
+    Interface,
+    Snapshot,
+    Backup,
+    Node,
+    Group,
+    Network,
+    Forward,
+    RuleSet,
+    Image,
+    Repository,
+    Receiver,
 }
 
 /// One opcode of a job.

@@ -18,6 +18,7 @@ mod jobs;
 mod networks;
 mod nodes;
 mod notifications;
+mod parameters;
 mod plan;
 mod replicas;
 mod session;
@@ -27,11 +28,12 @@ mod workflows;
 
 pub use self::accounts::{
     IssuedToken, Member, Membership, NewProject, NewToken, NewUser, PasswordChange, Project,
-    ProjectPatch, Quota, Resources, Role, Token, User, UserPatch,
+    ProjectPatch, Quota, QuotaPatch, Resources, Role, Token, User, UserPatch,
 };
 pub use self::backups::{
     Backup, BackupFailure, BackupPatch, BackupResult, Drill, InstanceBackups, NewRepository,
     Repository, RepositoryChoice, RepositoryPatch, Restore, RestoreAsNew, Retention,
+    RetentionPatch,
 };
 pub use self::cluster::{
     Balance, Cluster, ClusterPatch, Finding, Health, Move, ObjectType, Remedy, Severity,
@@ -52,7 +54,8 @@ pub use self::instances::{
     Instance, InstanceItem, InstanceOrder, InstanceStatus, Parameter, PendingChange,
 };
 pub use self::jobs::{
-    Canceled, Failure, Job, JobItem, JobStatus, LogLine, NewJob, Op, Step, StepStatus, Submitted,
+    Canceled, Created, CreatedKind, Failure, Job, JobItem, JobStatus, LogLine, NewJob, Op, Step,
+    StepStatus, Submitted,
 };
 pub use self::networks::{
     Connection, Direction, Forward, LinkMode, Network, NetworkPatch, NewConnection, NewForward,

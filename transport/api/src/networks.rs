@@ -19,6 +19,8 @@ pub struct Network {
     pub search_domains: Vec<String>,
     pub mtu: Option<u32>,
     pub free_addresses: u64,
+    /// Addresses, or ranges `FIRST-LAST`, that no instance gets. Gantry adds those of the nodes.
+    pub reserved: Vec<String>,
     /// They apply to all of its interfaces, in this order.
     pub rule_sets: Vec<String>,
     /// Members do not see them.
@@ -69,10 +71,12 @@ pub enum PortProtocol {
 
 /// How the nodes of a group reach a network.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Connection {
     pub group: String,
     pub mode: LinkMode,
     pub link: String,
+    #[serde(default)]
     pub vlan: String,
 }
 
@@ -100,29 +104,41 @@ pub struct NewConnection {
 }
 
 /// A network. Unless it is private, instances can use it once it is connected to their group.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewNetwork {
     pub name: String,
-    /// Gantry then provides it on every node. It only takes the subnets, `mtu` and `project`, and
-    /// needs none of them.
-    #[serde(default)]
+    /// Gantry then provides it on every node. It only takes the subnets, `mtu`, `project` and
+    /// `rule_sets`, and needs none of them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_private: bool,
     /// The project whose instances alone may use a private network.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
     /// Such as `192.0.2.0/24`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub subnet: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub subnet6: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway6: Option<String>,
-    #[serde(default)]
-    pub name_servers: Vec<String>,
-    #[serde(default)]
-    pub search_domains: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name_servers: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub search_domains: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
     /// Addresses, or ranges `FIRST-LAST`, that no instance gets.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reserved: Vec<String>,
+    /// They apply to all of its interfaces, in this order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule_sets: Option<Vec<String>>,
+    /// The node groups whose instances can use it. A private network has all of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections: Option<Vec<Connection>>,
 }
 
 /// Changes to a network. The text `none` removes an address or a subnet.

@@ -124,6 +124,8 @@ pub struct Group {
     pub uuid: Uuid,
     pub allocation: Allocation,
     pub nodes: Vec<String>,
+    /// Those that it sets itself.
+    pub node_parameters: Parameters,
     pub tags: Vec<String>,
 }
 

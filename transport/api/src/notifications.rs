@@ -22,6 +22,12 @@ pub struct Receiver {
     pub severity: Severity,
     /// If there are any, it is told only about objects that have one of them.
     pub tags: Vec<String>,
+    pub ca_certificates: Option<String>,
+    pub smtp_server: Option<String>,
+    pub smtp_port: Option<u16>,
+    pub smtp_tls: Option<MailTls>,
+    pub smtp_user: Option<String>,
+    pub mail_from: Option<String>,
     pub mail_to: Vec<String>,
     /// The number of messages that wait.
     pub queued: usize,

@@ -7,6 +7,8 @@ use serde_json::Value;
 /// What a job would do now. When it is submitted, it plans again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
+    /// False if the object is as requested already. There are no opcodes then.
+    pub changed: bool,
     pub ops: Vec<PlannedOp>,
 }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use gantry_model::accounts::{
     AccountChange, Accounts, Resources, TOKEN_PREFIX, Token, TokenRequest,
 };
-use gantry_model::messages::{ChangeAccounts, QueryAccounts, QueryProjectUsage, cluster_path};
+use gantry_model::messages::{
+    AccountsOutcome, ChangeAccounts, QueryAccounts, QueryProjectUsage, cluster_path,
+};
 use gantry_model::names::ProjectName;
 use uuid::Uuid;
 
@@ -55,9 +57,19 @@ impl Client {
     /// [`ClientError::Fault`] if one is rejected. [`ClientError::Ask`] if there is no reply; they
     /// may then have been applied.
     pub async fn change_accounts(&self, changes: Vec<AccountChange>) -> Result<(), ClientError> {
-        self.ask(&cluster_path(), &ChangeAccounts { changes }, READ_TIMEOUT)
-            .await
-            .and_then(flatten_reply)
+        let message = ChangeAccounts { changes, expected: None, request: None };
+        self.change_accounts_with(&message).await.map(drop)
+    }
+
+    /// Like [`Client::change_accounts`], with a precondition or a request id.
+    ///
+    /// # Errors
+    /// The same, and `ChangedMeanwhile` if the precondition does not hold.
+    pub async fn change_accounts_with(
+        &self,
+        message: &ChangeAccounts,
+    ) -> Result<AccountsOutcome, ClientError> {
+        self.ask(&cluster_path(), message, READ_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Returns what counts against the quota of each of these projects.

@@ -163,7 +163,8 @@ impl Client {
     }
 
     /// A new id for a request that the cluster deduplicates.
-    pub(crate) fn next_request_id(&self) -> RequestId {
+    #[must_use]
+    pub fn next_request_id(&self) -> RequestId {
         self.requests.next()
     }
 

@@ -33,6 +33,7 @@ mod local_override;
 mod merge;
 mod monitoring;
 mod notifications;
+mod objects;
 mod operation;
 mod quic;
 mod repositories;

@@ -42,6 +42,8 @@ pub(crate) struct Call {
     pub(crate) body: Value,
     /// The instance in the path, if the user's right to it comes from a scope.
     pub(crate) subject: Option<Subject>,
+    /// The version that the object in the path had before it was read, for the ETag.
+    pub(crate) version: Option<gantry_model::objects::Version>,
     pub(crate) upgrade: Option<WebSocketUpgrade>,
     /// The unread body of an upload. The mutex only makes the call `Sync`.
     pub(crate) upload: parking_lot::Mutex<axum::body::Body>,

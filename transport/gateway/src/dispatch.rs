@@ -111,6 +111,7 @@ async fn run_request(gateway: Arc<Gateway>, route: &'static Route, request: Requ
         headers: head.headers,
         body: Value::Null,
         subject: None,
+        version: None,
         upgrade,
         upload: Default::default(),
     };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use gantry_client::ClientError;
 use gantry_client::wording::with_gantry_names;
+use gantry_manifest::InputError;
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_wire::ErrorChain;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -212,6 +213,8 @@ impl ApiError {
 pub(crate) fn error_code(fault: &Fault) -> &'static str {
     match fault.detail.as_deref() {
         Some(FaultDetail::ClaimRefused(Some(_))) => "quota_exceeded",
+        Some(FaultDetail::KeyReused) => "idempotency_key_reused",
+        _ if fault.code == FaultCode::ChangedMeanwhile => "changed_meanwhile",
         _ => fault.code.as_str(),
     }
 }
@@ -219,7 +222,9 @@ pub(crate) fn error_code(fault: &Fault) -> &'static str {
 impl From<Fault> for ApiError {
     fn from(fault: Fault) -> Self {
         use FaultCode as Code;
+        let is_key_reused = fault.detail.as_deref() == Some(&FaultDetail::KeyReused);
         let status = match fault.code {
+            _ if is_key_reused => StatusCode::UNPROCESSABLE_ENTITY,
             Code::UnknownEntity => StatusCode::NOT_FOUND,
             Code::WrongInput | Code::InvalidTag | Code::PolicyViolation | Code::ResolverError => {
                 StatusCode::BAD_REQUEST
@@ -245,6 +250,12 @@ impl From<Fault> for ApiError {
             | Code::StaleToken => StatusCode::BAD_GATEWAY,
         };
         Self::new(status, error_code(&fault), fault.one_line())
+    }
+}
+
+impl From<InputError> for ApiError {
+    fn from(error: InputError) -> Self {
+        Self::invalid(&error.pointer, error.problem)
     }
 }
 

@@ -7,22 +7,21 @@ use gantry_model::accounts::UserName;
 use gantry_model::config::SettingChanges;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::Origin;
-use gantry_model::jobs::plan::ChangedObject;
+use gantry_model::jobs::plan::{ChangedObject, JobPlan, RESTART_NOTE};
 use gantry_model::messages::USER_SOURCE;
 use gantry_model::names::ProjectName;
 use gantry_model::opcodes::{NewJob, OpCode, OpRequest, Precondition, fill_disk_template};
 use gantry_model::reasons::Reason;
-use hyper::StatusCode;
-use hyper::header::{IF_MATCH, LOCATION};
+use gantry_wire::RequestId;
 use serde_json::{Value, json};
 
 use crate::auth::rights::{Right, Scope};
 use crate::call::Call;
 use crate::response;
-use crate::response::{ApiError, ApiResult, HttpResponse, ResponseExt as _};
+use crate::response::{ApiError, ApiResult, HttpResponse};
 use crate::routes::{Fields, JobTemplate, Permission};
-use crate::v3::content::{Answer as _, Json};
-use crate::v3::views;
+use crate::v3::content::{Accepted, Answer as _, Json};
+use crate::v3::{names, views};
 
 /// Marks a job of a user without the right `write`, for job filters. The text is the project.
 const TENANT_SOURCE: &str = "gantry:tenant";
@@ -226,27 +225,21 @@ fn build_preconditions(call: &Call) -> ApiResult<Vec<Precondition>> {
             Some(Scope::Name(_)) | None => None,
         });
     }
-    if let Some(tag) = call.header(IF_MATCH).filter(|_| call.route.is_version_3()) {
-        let is_instance =
-            call.parameters.first().is_some_and(|parameter| parameter.0 == "instance_name");
-        let version = crate::v3::instances::parse_etag(tag).filter(|_| is_instance);
-        let invalid =
-            || ApiError::bad_request("If-Match must be one ETag of the instance in the path");
-        let (uuid, serial) = version.ok_or_else(invalid)?;
-        conditions.push(Precondition::Serial { instance: name()?, uuid, serial });
+    if call.route.is_version_3() {
+        conditions.extend(names::read_if_match(call)?.map(Precondition::Unchanged));
     }
     Ok(conditions)
 }
 
 /// Derives the request ID from `Idempotency-Key`. The master creates one job per request ID, so a
-/// repeated request gets the same job.
+/// repeated request gets the same job. It refuses another request with the same key.
 pub(crate) fn idempotent_client(call: &Call) -> Option<Client> {
     // The result of a GET request's job may be cached for all users, so it must not be an old job.
     let key = call.header("idempotency-key").filter(|_| call.route.method != "GET")?;
     let request =
         json!([call.route.method.as_str(), call.path, call.arguments, call.body]).to_string();
-    let hash = crate::sha256(&[call.caller.name.as_bytes(), key.as_bytes(), request.as_bytes()]);
-    let base = uuid::Uuid::from_slice(&hash[..16]).expect("16 bytes");
+    let key = crate::sha256(&[call.caller.name.as_bytes(), key.as_bytes()]);
+    let base = RequestId::base_for_key(&key, &crate::sha256(&[request.as_bytes()]));
     Some(call.client.clone().with_request_ids(Arc::new(move || base)))
 }
 
@@ -263,21 +256,7 @@ pub(crate) async fn submit(call: &Call, ops: Vec<OpRequest>) -> ApiResult {
 pub(crate) async fn submit_job(call: &Call, NewJob { ops }: NewJob) -> ApiResult {
     if call.flag("plan") {
         call.gateway.access.count_change(&call.caller)?;
-        let mut plan = call.client.plan(NewJob { ops }).await?;
-        // Hide the nodes: the list can name all of them, since each is asked if it runs the guest.
-        if !call.caller.rights.has(Right::List) {
-            for op in &mut plan.ops {
-                op.nodes.clear();
-                op.notes.clear();
-            }
-        }
-        // An instance takes its forwarded ports with it, and the change lists those of all others.
-        if !call.caller.rights.has(Right::Read) {
-            for op in &mut plan.ops {
-                op.changes.retain(|change| !matches!(change.object, ChangedObject::Network(_)));
-            }
-        }
-        return Ok(Json::new(call, &views::plan(plan)).into_http());
+        return Ok(plan_response(call, call.client.plan(NewJob { ops }).await?));
     }
     let details = ops.iter().map(OpRequest::input_fields).collect();
     let submission = async { Ok(json!(submit_one(&call.client, ops).await?)) };
@@ -285,19 +264,36 @@ pub(crate) async fn submit_job(call: &Call, NewJob { ops }: NewJob) -> ApiResult
     if !call.route.is_version_3() {
         return Ok(response::python_json_response(&job));
     }
-    Ok(accepted(call, serde_json::from_value(job).map_err(ApiError::internal)?))
+    Ok(accepted(serde_json::from_value(job).map_err(ApiError::internal)?))
+}
+
+/// Answers with a plan, without what the user may not see.
+pub(crate) fn plan_response(call: &Call, mut plan: JobPlan) -> HttpResponse {
+    // Hide the nodes: the list can name all of them, since each is asked if it runs the guest.
+    if !call.caller.rights.has(Right::List) {
+        for op in &mut plan.ops {
+            op.nodes.clear();
+            op.notes.retain(|note| note == RESTART_NOTE);
+        }
+    }
+    // An instance takes its forwarded ports with it, and the change lists those of all others.
+    if !call.caller.rights.has(Right::Read) {
+        for op in &mut plan.ops {
+            op.changes.retain(|change| !matches!(change.object, ChangedObject::Network(_)));
+        }
+    }
+    Json::new(call, &views::plan(plan)).into_http()
 }
 
 /// Returns the answer to an earlier request of version 3 with the same `Idempotency-Key`.
 pub(crate) async fn find_earlier_answer(call: &Call) -> ApiResult<Option<HttpResponse>> {
     let Some(client) = idempotent_client(call) else { return Ok(None) };
-    Ok(client.find_earlier_submission().await?.pop().map(|job| accepted(call, job)))
+    Ok(client.find_earlier_submission().await?.pop().map(|job| accepted(job)))
 }
 
 /// The answer of version 3 to a request that has become a job.
-fn accepted(call: &Call, JobId(job): JobId) -> HttpResponse {
-    let response = Json::new(call, &gantry_api::Submitted { job }).into_http();
-    response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}"))
+fn accepted(JobId(job): JobId) -> HttpResponse {
+    Accepted(gantry_api::Submitted { job: Some(job), changed: true }).into_http()
 }
 
 async fn read_opcode(call: &Call, template: &JobTemplate) -> ApiResult<OpRequest> {

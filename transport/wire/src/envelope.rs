@@ -45,6 +45,25 @@ impl RequestId {
     /// The number of trailing bytes that count the requests of one command.
     const NUMBER_BYTES: usize = 2;
 
+    /// The base of the ids of a request with an idempotency key, from the hashes of the key and of
+    /// the request. All ids with one key are neighbours, which [`Self::same_key`] relies on.
+    #[must_use]
+    pub fn base_for_key(key: &[u8; 32], request: &[u8; 32]) -> Uuid {
+        let mut bytes = [0; 16];
+        bytes[..8].copy_from_slice(&key[..8]);
+        bytes[8..].copy_from_slice(&request[..8]);
+        uuid::Builder::from_custom_bytes(bytes).into_uuid()
+    }
+
+    /// The ids of all requests with the same idempotency key; `None` if this one has no key.
+    #[must_use]
+    pub fn same_key(self) -> Option<std::ops::RangeInclusive<Self>> {
+        let (key, _) = self.0.as_u64_pair();
+        let with_rest = |rest| Self(Uuid::from_u64_pair(key, rest));
+        (self.0.get_version() == Some(uuid::Version::Custom))
+            .then(|| with_rest(0)..=with_rest(u64::MAX))
+    }
+
     /// The `number`-th request of a command whose ids begin with `base`.
     #[must_use]
     pub fn numbered(base: Uuid, number: u16) -> Self {

@@ -136,6 +136,9 @@ const TABLE: &[Column<Network>] = &[
     column!("pools", "Pools", Other, "Ranges that ip=pool is limited to", |_, _, network| {
         list(network.pools.ranges().iter().map(ToString::to_string))
     }),
+    column!("reserved", "Reserved", Other, "Ranges that no instance gets", |_, _, network| {
+        list(network.reserved_ranges().iter().map(ToString::to_string))
+    }),
     column!(
         "free_count",
         "FreeCount",

@@ -16,7 +16,7 @@ use gantry_wire::RequestId;
 use super::jobs::journal::may_change_config;
 use super::{
     Applied, BATCH_MAX, ClusterState, Command, EmittedRecord, Entry, HistoryEvent, InitCluster,
-    JobEntry, REQUESTS_MAX,
+    JobEntry,
 };
 
 impl ClusterState {
@@ -199,6 +199,7 @@ impl ClusterState {
         if let Some(ids) = self.requests.get(&request) {
             return Ok(Applied::Jobs(ids.as_ref().clone()));
         }
+        self.check_key_is_free(request)?;
         self.check_jobs(jobs)?;
         let mut sealed = jobs.iter().flat_map(|job| &job.ops).filter_map(|op| op.op.secret());
         if let Some(name) = sealed.find(|name| !secrets.contains_key(*name)) {
@@ -259,16 +260,6 @@ impl ClusterState {
         self.jobs.insert(id, Arc::new(record));
         self.unfinished.insert(id);
         id
-    }
-
-    fn remember_request(&mut self, request: RequestId, ids: &[JobId]) {
-        self.requests.insert(request, Arc::new(ids.to_vec()));
-        self.request_order.insert(self.revision, request);
-        while self.requests.len() > REQUESTS_MAX {
-            let Some((oldest, forgotten)) = self.request_order.get_min().cloned() else { break };
-            self.request_order.remove(&oldest);
-            self.requests.remove(&forgotten);
-        }
     }
 
     /// Changes a job's record in place; does nothing if it does not exist.
@@ -334,6 +325,7 @@ fn queued_op(id: JobId, input: &OpRequest) -> OpRecord {
         input,
         status: JobStatus::Queued,
         result: None,
+        created: Vec::new(),
         fault: None,
         log: Vec::new(),
         start: None,

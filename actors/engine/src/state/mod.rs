@@ -24,6 +24,8 @@ mod networks;
 pub(crate) mod nodes;
 mod notifications;
 mod recovery;
+mod requests;
+mod versions;
 
 #[cfg(feature = "schema")]
 use std::collections::{BTreeMap as Map, BTreeSet as Set};

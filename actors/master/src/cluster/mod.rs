@@ -23,6 +23,7 @@ mod join;
 mod level;
 mod merge;
 mod notifications;
+mod objects;
 mod plan;
 mod queries;
 mod query_pool;
@@ -56,8 +57,9 @@ use gantry_model::messages::{
     ClusterKeyFetch, ConfirmMaster, ConfirmStep, ExportState, GetInstances, HandOver,
     ImportObjects, Join, LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob,
     QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents, QueryFields, QueryHealth,
-    QueryHistory, QueryJobs, QueryRevocationList, QueryTable, QueryTrust, RenewLease, Report,
-    ReportLocal, ReportReplicas, SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
+    QueryHistory, QueryJobs, QueryRevocationList, QueryTable, QueryTrust, QueryVersion, RenewLease,
+    Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason,
+    job_path,
 };
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
@@ -310,6 +312,7 @@ impl Actor for ClusterActor {
         Protocol::new()
             .on::<SubmitJobs>()
             .on::<PlanJob>()
+            .on::<QueryVersion>()
             .on::<QueryTable>()
             .on::<GetInstances>()
             .on::<QueryFields>()

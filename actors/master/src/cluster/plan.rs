@@ -8,7 +8,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::locks::LockChange;
-use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep};
+use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep, RESTART_NOTE};
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::messages::PlanJob;
 use gantry_model::opcodes::{InstanceSetParams, Operation as _};
@@ -188,6 +188,7 @@ fn build_op_plan(
         locks,
         nodes: nodes.into_iter().map(|node| before.name_of_node(node)).collect(),
         steps: steps.iter().map(|step| describe_step(step, before)).collect(),
+        changes_configuration: !changes.is_empty() || !before.has_same_services(&after),
         changes,
         submits: submits.collect(),
         notes: steps
@@ -204,7 +205,7 @@ fn restart_note(op: &OpCode, result: &serde_json::Value) -> Option<&'static str>
     let OpCode::InstanceSetParams(_) = op else { return None };
     let changes = InstanceSetParams::decode_result(result).ok()??;
     let needs_restart = changes.iter().any(|change| change.pending_restart().is_some());
-    needs_restart.then_some("INFO: The running guest needs a restart to get all of this")
+    needs_restart.then_some(RESTART_NOTE)
 }
 
 type Queries = Vec<(NodeUuid, FactQuery)>;

@@ -77,13 +77,14 @@ impl Handler<QuerySubmission> for ClusterActor {
         reply: Reply<Result<Vec<JobId>, Fault>>,
         _: &mut Context<Self>,
     ) {
-        reply.send(self.context.verified_state().map(|state| {
+        reply.send(self.context.verified_state().and_then(|state| {
+            state.check_key_is_free(message.request)?;
             let is_acknowledged = |id: &&JobId| {
                 !self.reported_as_failed.contains(id)
                     && state.jobs.get(*id).is_none_or(|job| job.acknowledged)
             };
             let jobs = state.requests.get(&message.request).map_or(&[][..], |jobs| jobs);
-            jobs.iter().filter(is_acknowledged).copied().collect()
+            Ok(jobs.iter().filter(is_acknowledged).copied().collect())
         }));
     }
 }

@@ -12,7 +12,7 @@ use gantry_model::opcodes::{OpCommon, OpRequest, Precondition};
 ///
 /// # Errors
 /// `UnknownEntity` if an object does not exist, `ResourceNotUnique` if it has another UUID,
-/// `ChangedMeanwhile` if it has another serial number or disk, `WrongState` if the primary node is
+/// `ChangedMeanwhile` if it has another version or disk, `WrongState` if the primary node is
 /// back in service, and `Forbidden` if the instance has left the user's scope.
 pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<(), Fault> {
     common.expected.iter().try_for_each(|expected| match expected {
@@ -31,14 +31,7 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
             let text = format!("the primary node of instance {instance} is no longer {mark}");
             Err(Fault::new(FaultCode::WrongState, text))
         }
-        Precondition::Serial { instance, uuid, serial } => {
-            let found = state.find_instance(instance.as_str())?;
-            if (found.uuid, found.serial.0) == (*uuid, *serial) {
-                return Ok(());
-            }
-            let text = format!("instance {instance} has changed since it was read");
-            Err(Fault::new(FaultCode::ChangedMeanwhile, text))
-        }
+        Precondition::Unchanged(expectation) => state.check_expectation(expectation),
         Precondition::Disk { instance, index, uuid } => {
             let disk = state.find_instance(instance.as_str())?.disks.get(*index as usize);
             if disk.is_some_and(|disk| disk.uuid == *uuid) {

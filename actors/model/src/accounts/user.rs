@@ -150,6 +150,8 @@ pub struct Token {
     pub right: Right,
     /// The only project that it works in.
     pub project: Option<ProjectName>,
+    /// The token that has created it. It expires no later, and is revoked with it.
+    pub parent: Option<Uuid>,
     pub created: Timestamp,
     pub expires: Timestamp,
 }
@@ -172,4 +174,6 @@ pub struct TokenRequest {
     pub project: Option<ProjectName>,
     /// From 1 to [`TOKEN_DAYS_MAX`].
     pub valid_days: u32,
+    /// See [`Token::parent`].
+    pub parent: Option<Uuid>,
 }

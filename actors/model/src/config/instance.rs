@@ -121,6 +121,9 @@ pub struct Instance {
     /// The identity of the guest, and the addresses of its devices.
     #[serde(default)]
     pub machine: Machine,
+    /// The profile that its hypervisor parameters were first chosen by.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub profile: Option<crate::params::GuestProfile>,
     /// Set while the instance is only a reservation. It has no `disks` until it is committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forthcoming: Option<Box<Forthcoming>>,

@@ -99,6 +99,17 @@ impl Network {
         self.subnet.iter().chain(&self.subnet6).any(|subnet| subnet.range().covers(range))
     }
 
+    /// The reserved ranges, without the two addresses that every IPv4 subnet has to reserve.
+    #[must_use]
+    pub fn reserved_ranges(&self) -> Vec<AddressRange> {
+        let mut reserved = self.reserved.clone();
+        if let Some(range) = self.subnet.map(Subnet::range) {
+            reserved.remove(range.first().into());
+            reserved.remove(range.last().into());
+        }
+        reserved.ranges().to_vec()
+    }
+
     /// Addresses that no interface may get: the reserved ones, the gateways, the anycast
     /// address of IPv6 routers (RFC 4291), and those of the nodes in a private network.
     #[must_use]

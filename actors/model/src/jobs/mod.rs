@@ -87,6 +87,9 @@ pub struct OpRecord {
     pub status: JobStatus,
     /// Set once the opcode has succeeded.
     pub result: Option<serde_json::Value>,
+    /// What its steps have added to the configuration. A rollback may have removed it again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub created: Vec<crate::objects::Created>,
     /// Set once the opcode has failed.
     pub fault: Option<Fault>,
     pub log: Vec<LogLine>,

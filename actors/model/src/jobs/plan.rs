@@ -10,6 +10,9 @@ use crate::ids::Revision;
 use crate::jobs::locks::LockMode;
 use crate::opcodes::NewJob;
 
+/// The note of a change that the running guest does not get at once.
+pub const RESTART_NOTE: &str = "INFO: The running guest needs a restart to get all of this";
+
 /// What a job would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -35,6 +38,9 @@ pub struct OpPlan {
     pub steps: Vec<PlannedStep>,
     /// What would be different in the configuration.
     pub changes: Vec<PlannedChange>,
+    /// Whether the configuration would be different at all. `changes` leaves out repositories and
+    /// receivers.
+    pub changes_configuration: bool,
     /// The jobs that it would submit, without hidden parameters.
     pub submits: Vec<NewJob>,
     /// The information and warnings that it would write to the job's log, such as what happens to

@@ -24,6 +24,22 @@ pub struct QueryAccounts {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangeAccounts {
     pub changes: Vec<AccountChange>,
+    /// The changes are refused unless this holds.
+    pub expected: Option<crate::objects::Expectation>,
+    /// If it is given, a repeated request changes nothing.
+    pub request: Option<gantry_wire::RequestId>,
+}
+
+/// What [`ChangeAccounts`] has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum AccountsOutcome {
+    Changed,
+    /// The accounts were as requested already.
+    Unchanged,
+    /// An earlier request with the same id has made the changes.
+    Repeated,
 }
 
 /// Asks what counts against the quotas of these projects.
@@ -35,7 +51,7 @@ pub struct QueryProjectUsage {
 
 super::messages! {
     QueryAccounts = "cluster.query-accounts", Operate, Result<Option<Arc<Accounts>>, Fault>;
-    ChangeAccounts = "cluster.change-accounts", Operate, Result<(), Fault>;
+    ChangeAccounts = "cluster.change-accounts", Operate, Result<AccountsOutcome, Fault>;
     QueryProjectUsage = "cluster.query-project-usage", Operate,
         Result<BTreeMap<ProjectName, Resources>, Fault>;
 }

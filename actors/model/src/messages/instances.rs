@@ -61,6 +61,7 @@ pub struct InstanceDetails {
     /// The TCP port of the display.
     pub network_port: Option<u16>,
     pub hypervisor: HypervisorKind,
+    pub profile: Option<crate::params::GuestProfile>,
     /// The effective parameters, except those that only the cluster can set.
     pub hvparams: RawHvParams,
     /// Those that the instance sets itself.

@@ -16,6 +16,7 @@ mod monitoring;
 mod networks;
 mod node;
 mod notifications;
+mod objects;
 mod replicas;
 mod repositories;
 mod shell;
@@ -25,7 +26,7 @@ mod upload;
 mod wait_reason;
 mod workflows;
 
-pub use accounts::{ChangeAccounts, QueryAccounts, QueryProjectUsage};
+pub use accounts::{AccountsOutcome, ChangeAccounts, QueryAccounts, QueryProjectUsage};
 pub use actors::{
     ACTOR_ROWS_MAX, ActorList, ActorRow, ActorState, ActorTree, QueryActorTree, QueryActors,
     StallRow, TaskRow, TurnAge, Urgency, inspector_path,
@@ -84,6 +85,7 @@ pub use node::{
 pub use notifications::{
     DELIVERY_TIMEOUT, NotificationStatus, QueryNotifications, ReceiverStatus, TestReceiver,
 };
+pub use objects::QueryVersion;
 pub use replicas::{ReplicaReportAck, ReplicaVerdict, ReportReplicas};
 pub use repositories::{QueryBackupResults, QueryRepositories};
 pub use shell::{FILE_CHUNK_BYTES, PutFile, RunOnce, RunProgress, RunShell, RunState};
@@ -181,6 +183,7 @@ pub fn formats() -> Vec<crate::formats::Format> {
         local::formats,
         locks::formats,
         merge::formats,
+        objects::formats,
         monitoring::formats,
         networks::formats,
         node::formats,

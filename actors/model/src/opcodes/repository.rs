@@ -85,6 +85,8 @@ opcode! {
         repository: Option<RepositoryName>,
         /// The instance need not exist any more.
         instance_name: Option<InstanceName>,
+        /// Lists only this backup, and does not say whether it has expired.
+        backup: Option<String>,
     }
 }
 

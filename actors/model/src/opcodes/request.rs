@@ -64,8 +64,8 @@ pub enum Precondition {
         /// Whether it is offline, rather than drained.
         offline: bool,
     },
-    /// An instance has not changed since a client read it.
-    Serial { instance: InstanceName, uuid: InstanceUuid, serial: u64 },
+    /// An object has not changed since a client read it.
+    Unchanged(crate::objects::Expectation),
     /// The disk at this index has this UUID.
     Disk { instance: InstanceName, index: u32, uuid: DiskUuid },
     /// An instance has the tag that permits the user to operate it.
@@ -167,7 +167,7 @@ impl OpRequest {
                     (find_field_with_name(&refs.instances, name), json!(uuid))
                 }
                 Precondition::PrimaryOut { .. }
-                | Precondition::Serial { .. }
+                | Precondition::Unchanged(_)
                 | Precondition::Disk { .. }
                 | Precondition::Tagged { .. }
                 | Precondition::Member { .. }

@@ -102,7 +102,7 @@ pub enum FactQuery {
         path: String,
     },
     /// All backups of an instance, or without `instance` the latest backup of each instance.
-    Catalog { repository: Box<Repository>, instance: Option<InstanceName> },
+    Catalog { repository: Box<Repository>, instance: Option<InstanceName>, id: Option<BackupId> },
     /// The backups that a prune would remove now.
     PrunePreview { repository: Box<Repository>, selection: PruneSelection },
     /// A backup, by default the latest, described as an export whose stamp is the backup's id.
@@ -386,8 +386,9 @@ typed_queries! {
     export(path: &str) -> Option<Box<FoundExport>>
         = FactQuery::Export { path: path.to_owned() }, Fact::Export(export) => export;
     /// [`FactQuery::Catalog`].
-    catalog(repository: &Repository, instance: Option<InstanceName>) -> Vec<BackupInfo>
-        = FactQuery::Catalog { repository: Box::new(repository.clone()), instance },
+    catalog(repository: &Repository, instance: Option<InstanceName>, id: Option<BackupId>)
+        -> Vec<BackupInfo>
+        = FactQuery::Catalog { repository: Box::new(repository.clone()), instance, id },
         Fact::Catalog(rows) => rows;
     /// [`FactQuery::PrunePreview`].
     prune_preview(repository: &Repository, selection: PruneSelection) -> Vec<BackupId>

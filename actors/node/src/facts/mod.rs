@@ -161,10 +161,11 @@ async fn answer_query(sources: &FactSources, query: FactQuery, known_guests: Kno
         FactQuery::CrossClusterOffer { handshake } => {
             Ok(crate::export::cross_cluster::query_offer(handshake).await)
         }
-        FactQuery::Catalog { repository, instance } => {
+        FactQuery::Catalog { repository, instance, id } => {
+            let id = *id;
             let instance = instance.clone();
             let list = move |repository: OpenRepository| {
-                repository.read_catalog(instance.as_ref()).map(Fact::Catalog)
+                repository.read_catalog(instance.as_ref(), id).map(Fact::Catalog)
             };
             Ok(query_repository(env, repository, list).await)
         }

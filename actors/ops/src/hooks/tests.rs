@@ -378,6 +378,7 @@ fn a_denial_is_shown_as_in_ganeti() {
         input: samples::startup().into(),
         status: gantry_model::opcodes::JobStatus::Error,
         result: None,
+        created: Vec::new(),
         fault: Some(Fault::from_hook_failures(vec![denial(1)])),
         log: Vec::new(),
         start: None,

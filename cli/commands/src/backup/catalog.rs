@@ -67,7 +67,11 @@ const COLUMNS: &[Column<BackupInfo>] = &[
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let is_overview = args.instance_name.is_none();
     let last_column = if is_overview { "count" } else { "expired" };
-    let op = BackupCatalog { repository: args.of.repository, instance_name: args.instance_name };
+    let op = BackupCatalog {
+        repository: args.of.repository,
+        instance_name: args.instance_name,
+        backup: None,
+    };
     let rows = run_query(ctx, op, &OpOptions::default()).await?;
     let default_fields = [
         "instance",

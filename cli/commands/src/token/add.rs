@@ -38,6 +38,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let token = NewToken::generate(TokenRequest {
+        parent: None,
         user: args.user,
         description: args.description.unwrap_or_default(),
         right: find_right(&args.right).expect("clap has checked it"),

@@ -25,6 +25,9 @@ const COLUMNS: &[Column<Token>] = &[
         token.project.as_ref().map_or(Cell::Unavailable, |name| Cell::Value(json!(name)))
     }),
     column!("expires", "Expires", Timestamp, |token| Cell::Value(json!(token.expires.0))),
+    column!("parent", "Parent", Text, |token| {
+        Cell::Value(json!(token.parent.map(|id| id.to_string()).unwrap_or_default()))
+    }),
     column!("description", "Description", Text, |token| Cell::Value(json!(token.description))),
 ];
 

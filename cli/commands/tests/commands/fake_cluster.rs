@@ -420,7 +420,9 @@ impl FakeCluster {
             RunShell::WIRE_NAME => {
                 reply::<RunShell>(&Ok(ProgramResult { status: 0, output: "ok\n".into() }))
             }
-            ChangeAccounts::WIRE_NAME => reply::<ChangeAccounts>(&Ok(())),
+            ChangeAccounts::WIRE_NAME => {
+                reply::<ChangeAccounts>(&Ok(gantry_model::messages::AccountsOutcome::Changed))
+            }
             QueryAccounts::WIRE_NAME => reply::<QueryAccounts>(&Ok(Some(Default::default()))),
             QueryProjectUsage::WIRE_NAME => reply::<QueryProjectUsage>(&Ok(Default::default())),
             ChangeQueue::WIRE_NAME => reply::<ChangeQueue>(&Ok(())),
@@ -477,6 +479,7 @@ fn plan(request: &PlanJob) -> Result<Bytes, AskError> {
         may_fail: node.is_some(),
     };
     let ops = request.job.ops.iter().map(|op_request| OpPlan {
+        changes_configuration: true,
         summary: op_request.op.summary(),
         submits: Vec::new(),
         notes: Vec::new(),
@@ -655,6 +658,7 @@ fn job_record(id: JobId, input: &OpRequest) -> JobRecord {
             input: input.clone(),
             status: JobStatus::Success,
             result: Some(json!({"nodes": ["node1.example"]})),
+            created: Vec::new(),
             fault: None,
             log: job_change(JobStatus::Success, &[(LogKind::Info, "waited")], 1).log,
             start: at(1_959_545),

@@ -47,6 +47,8 @@ pub(crate) enum Mode {
     SingleSignOn,
     /// Its job is submitted without a plan, which could wait for a node that hangs.
     Urgent,
+    /// What it sets is not in the configuration, so its plan does not show if anything changes.
+    OutsideConfiguration,
     /// Its handler reads the body, which can take hours.
     Upload,
 }
@@ -286,6 +288,8 @@ mod tests {
             "change_password Login",
             "create_token Login",
             "revoke_token Login",
+            "undo_job SomeInstances(Manage)",
+            "abort_workflow SomeInstances(Manage)",
             "create_instance SomeInstances(Manage)",
             "update_instance Instance(Manage)",
             "delete_instance Instance(Manage)",
@@ -301,7 +305,11 @@ mod tests {
             "create_snapshot Instance(Manage)",
             "revert_snapshot Instance(Manage)",
             "delete_snapshot Instance(Manage)",
+            "restore_bin_entry SomeInstances(Manage)",
+            "purge_bin_entry SomeInstances(Manage)",
             "restore_instance Instance(Manage)",
+            "apply_manifest SomeInstances(Manage)",
+            "set_instance Instance(Manage)",
         ];
         assert_eq!(Vec::from_iter(open), expected);
     }

@@ -308,6 +308,7 @@ fn tag_routes() -> Vec<Route> {
                     .with_constants(&[("kind", $kind)])
                     .with_renames(TAG_OWNER_RENAMES)
                     .without_body()
+                    .with_adjustment(adjust::allow_no_tags)
             };
             [
                 route(concat!("GET ", $path), $permission, "List its tags", |call| {

@@ -135,3 +135,10 @@ pub(crate) async fn prepare_export(call: Call) -> ApiResult {
     let fields = json!({ "instance_name": call.name(), "preview": true, "dry_run": true });
     submit(&call, vec![build_opcode("OP_BACKUP_PREPARE", body_fields(&fields)?)?]).await
 }
+
+/// Without a tag, Ganeti submits a job that changes nothing.
+#[expect(clippy::unnecessary_wraps, reason = "other adjustments can fail")]
+pub(crate) fn allow_no_tags(_: &Call, fields: &mut Fields) -> ApiResult<()> {
+    fields.entry("tags").or_insert(json!([]));
+    Ok(())
+}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use gantry_api as api;
 use gantry_client::View;
 use gantry_model::config::SettingChanges;
+use gantry_model::config::backups::BackupId;
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::{
     BackupCatalog, BackupCreate, BackupDrill, BackupProtect, BackupPrune, BackupRestoreDisks,
@@ -42,7 +43,16 @@ async fn read_catalog(
     repository: &RepositoryName,
     instance_name: Option<InstanceName>,
 ) -> ApiResult<Vec<api::Backup>> {
-    let op = BackupCatalog { repository: Some(repository.clone()), instance_name };
+    query_catalog(call, repository, instance_name, None).await
+}
+
+async fn query_catalog(
+    call: &Call,
+    repository: &RepositoryName,
+    instance_name: Option<InstanceName>,
+    backup: Option<BackupId>,
+) -> ApiResult<Vec<api::Backup>> {
+    let op = BackupCatalog { repository: Some(repository.clone()), instance_name, backup: backup.map(|id| id.to_string()) };
     let mut rows = match run_query(call, op).await {
         // For the command line, an instance without backups is a typing error.
         Err(error) if error.code == "wrong_input" => Vec::new(),
@@ -102,10 +112,31 @@ pub(crate) async fn of_repository(call: Call) -> ApiResult<JsonList<api::Backup>
     Ok(Json::list(&call, read_catalog(&call, &name, instance).await?))
 }
 
+/// Returns the backup in the path.
+async fn find(call: &Call) -> ApiResult<api::Backup> {
+    let repository = call.parameter("repository_name")?;
+    let id: BackupId = call.parameter("backup_id")?;
+    let found = query_catalog(call, &repository, None, Some(id)).await?.pop();
+    found.ok_or_else(|| ApiError::not_found(format!("there is no backup {id}")))
+}
+
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Backup>> {
+    Ok(Json::new(&call, &find(&call).await?))
+}
+
 pub(crate) async fn create(call: Arc<Call>, choice: api::RepositoryChoice) -> Opcodes {
+    let mut repository = parse_optional("/repository", choice.repository)?;
+    // The job can only give the path of its backup if it names the repository.
+    if repository.is_none() {
+        let all = call.client.query_repositories().await?.into_iter();
+        let own = all.filter(|(known, _)| known.copy_of.is_none() && known.as_of.is_none());
+        if let [only] = &Vec::from_iter(own.map(|(known, _)| known.name))[..] {
+            repository = Some(only.clone());
+        }
+    }
     one(BackupCreate {
         instance_name: call.instance_name()?,
-        repository: parse_optional("/repository", choice.repository)?,
+        repository,
         full: false,
         protect: false,
     })
@@ -156,6 +187,9 @@ pub(crate) async fn restore_as_new(call: Arc<Call>, request: api::RestoreAsNew) 
 }
 
 pub(crate) async fn update(call: Arc<Call>, patch: api::BackupPatch) -> Opcodes {
+    if find(&call).await?.is_protected == patch.is_protected {
+        return Ok(Vec::new());
+    }
     one(BackupProtect {
         repository: Some(call.parameter("repository_name")?),
         backup: call.parameter("backup_id")?,

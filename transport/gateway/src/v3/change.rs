@@ -4,18 +4,20 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use gantry_api as api;
 use gantry_client::ClientError;
-use gantry_model::opcodes::{OpCode, OpRequest, Operation, TagsDel, TagsSet};
-use gantry_model::tags::TagObject;
+use gantry_model::opcodes::{OpCode, OpRequest, Operation};
+use hyper::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::dispatch::audit_denial;
-use crate::response::{ApiError, ApiResult};
+use crate::response::{ApiError, ApiResult, HttpResponse};
 use crate::routes::Mode;
 use crate::submit;
+use crate::v3::content::{Accepted, Answer as _, Json};
 use crate::v3::input::blame;
 use crate::v3::names;
 
@@ -26,17 +28,6 @@ type Builder = Box<dyn FnOnce(Arc<Call>) -> BoxFuture<'static, Opcodes> + Send>;
 
 pub(super) fn one(op: impl Into<OpRequest>) -> Opcodes {
     Ok(vec![op.into()])
-}
-
-pub(super) fn tag_changes(
-    object: TagObject,
-    add: Vec<String>,
-    remove: Vec<String>,
-) -> impl Iterator<Item = OpRequest> {
-    let removal =
-        (!remove.is_empty()).then(|| TagsDel { object: object.clone(), tags: remove }.into());
-    let addition = (!add.is_empty()).then(|| TagsSet { object, tags: add }.into());
-    removal.into_iter().chain(addition)
 }
 
 /// Runs an opcode that only reads, within the user's rate limit.
@@ -61,6 +52,9 @@ pub(super) async fn run_at_once<T: Serialize + DeserializeOwned>(
 }
 
 pub(crate) async fn handle(mut call: Call, build: Builder) -> ApiResult {
+    if let Some(answer) = submit::find_earlier_answer(&call).await? {
+        return Ok(answer);
+    }
     let found = names::resolve(&mut call).await;
     let call = Arc::new(call);
     let result = async {
@@ -71,26 +65,45 @@ pub(crate) async fn handle(mut call: Call, build: Builder) -> ApiResult {
         }
         check_and_submit(&call, ops).await.map_err(|error| blame(&call.body, error))
     };
-    let error = match result.await {
-        Err(error) if error.status.is_client_error() => error,
-        result => return result,
+    let unanswered = match result.await {
+        Ok(Some(answer)) => return Ok(answer),
+        Ok(None) => None,
+        Err(error) if error.status.is_client_error() => Some(error),
+        Err(error) => return Err(error),
     };
-    // The first attempt may have created or removed the object.
+    // A first attempt that was still under way may have created, changed or removed the object.
     if let Some(answer) = submit::find_earlier_answer(&call).await? {
         return Ok(answer);
     }
-    Err(audit_denial(&call, error).await)
+    if let Some(error) = unanswered {
+        return Err(audit_denial(&call, error).await);
+    }
+    names::check_if_match(&call).await?;
+    Ok(if call.flag("plan") {
+        Json::new(&call, &api::Plan { changed: false, ops: Vec::new() }).into_http()
+    } else {
+        Accepted::UNCHANGED.into_http()
+    })
 }
 
-async fn check_and_submit(call: &Call, ops: Vec<OpRequest>) -> ApiResult {
+/// Returns `None` if the object is as requested already.
+async fn check_and_submit(call: &Call, ops: Vec<OpRequest>) -> ApiResult<Option<HttpResponse>> {
     if ops.is_empty() {
-        return Err(ApiError::bad_request("the body has nothing to change"));
+        return Ok(None);
     }
     let job = submit::build_job(call, ops)?;
-    if !call.flag("plan") && call.route.mode != Mode::Urgent {
+    if call.flag("plan") || call.route.mode != Mode::Urgent {
         call.gateway.access.count_change(&call.caller)?;
-        call.client.plan(job.clone()).await?;
+        let plan = call.client.plan(job.clone()).await?;
+        let sets_values = [Method::PATCH, Method::PUT].contains(&call.route.method)
+            && call.route.mode != Mode::OutsideConfiguration;
+        if sets_values && !plan.ops.iter().any(|op| op.changes_configuration) {
+            return Ok(None);
+        }
+        if call.flag("plan") {
+            return Ok(Some(submit::plan_response(call, plan)));
+        }
         call.gateway.access.refund_change(&call.caller);
     }
-    submit::submit_job(call, job).await
+    submit::submit_job(call, job).await.map(Some)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use gantry_api as api;
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::BackendOverrides;
+use serde_json::json;
 
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
@@ -31,6 +32,18 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Cluster>> {
         is_queue_drained: cluster.settings.queue_drained,
         hypervisors: cluster.enabled_hypervisors.iter().map(ToString::to_string).collect(),
         disk_templates: cluster.enabled_disk_templates.iter().map(ToString::to_string).collect(),
+        volume_group: cluster.settings.vg_name.clone(),
+        file_storage_dir: cluster.file_storage_dir.clone(),
+        shared_file_storage_dir: cluster.shared_file_storage_dir.clone(),
+        disk_parameters: views::object(json!(cluster.settings.diskparams))
+            .into_iter()
+            .filter_map(|(template, own)| Some((template, own.as_object()?.clone())))
+            .map(|(template, own)| (template, views::parameters(own)))
+            .collect(),
+        auto_failover: cluster.settings.auto_failover,
+        max_running_jobs: cluster.max_running_jobs,
+        backend_parameters: views::parameters(views::object(json!(cluster.beparams))),
+        node_parameters: views::parameters(views::object(json!(cluster.settings.ndparams))),
         groups: info.groups.iter().map(|group| group.name.to_string()).collect(),
         instances: counts.collect(),
         settings: views::object(gantry_model::compat::cluster_json(cluster, &info.master)),

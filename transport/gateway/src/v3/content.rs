@@ -3,14 +3,15 @@
 
 use std::marker::PhantomData;
 
-use gantry_api::List;
+use gantry_api::{List, Submitted};
+use gantry_model::objects::Version;
 use hyper::StatusCode;
-use hyper::header::HeaderName;
+use hyper::header::{HeaderName, LOCATION};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 
 use crate::call::Call;
-use crate::response::{HttpResponse, ResponseExt as _};
+use crate::response::{self, ApiError, ApiResult, HttpResponse, ResponseExt as _};
 
 pub(crate) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
@@ -21,6 +22,8 @@ pub(crate) enum Content {
     Json(SchemaFn),
     /// The id of a job, or its plan.
     Submitted,
+    /// Like `Submitted`, for a change that has no plan.
+    Accepted,
     Empty,
     Redirect,
     Text,
@@ -48,7 +51,27 @@ impl Answer for () {
     const CONTENT: Content = Content::Empty;
 
     fn into_http(self) -> HttpResponse {
-        crate::response::empty(StatusCode::NO_CONTENT)
+        response::empty(StatusCode::NO_CONTENT)
+    }
+}
+
+/// The answer to a change.
+pub(crate) struct Accepted(pub(crate) Submitted);
+
+impl Accepted {
+    pub(crate) const UNCHANGED: Self = Self(Submitted { job: None, changed: false });
+}
+
+impl Answer for Accepted {
+    const CONTENT: Content = Content::Accepted;
+
+    fn into_http(self) -> HttpResponse {
+        let response = response::bytes(response::JSON, response::to_json_line(&self.0));
+        let response = response.with_status(StatusCode::ACCEPTED);
+        match self.0.job {
+            Some(job) => response.with_header(LOCATION, &format!("/3/jobs/{job}")),
+            None => response,
+        }
     }
 }
 
@@ -65,11 +88,29 @@ pub(crate) struct Json<T>(HttpResponse, PhantomData<T>);
 
 impl<T: Serialize> Json<T> {
     pub(crate) fn new(call: &Call, body: &T) -> Self {
-        Self::with_etag_prefix(call, "", body)
+        Self::with_version(call, call.version.as_ref(), body)
     }
 
-    pub(crate) fn with_etag_prefix(call: &Call, prefix: &str, body: &T) -> Self {
-        Self(super::json_with_etag(call, prefix, body), PhantomData)
+    pub(crate) fn with_version(call: &Call, version: Option<&Version>, body: &T) -> Self {
+        let prefix = version.map(|version| format!("{}.", version.0)).unwrap_or_default();
+        Self(super::json_with_etag(call, &prefix, body), PhantomData)
+    }
+
+    /// Answers with `found`, or says that there is no `what`.
+    pub(crate) fn found(call: &Call, found: Option<T>, what: &str) -> ApiResult<Self> {
+        let body = found.ok_or_else(|| ApiError::not_found(format!("there is no {what}")))?;
+        Ok(Self::new(call, &body))
+    }
+
+    /// Answers with the item that the path names.
+    pub(crate) fn named(
+        call: &Call,
+        items: impl IntoIterator<Item = T>,
+        name_of: fn(&T) -> &String,
+    ) -> ApiResult<Self> {
+        let object = super::names::object_in_path(call)?;
+        let found = items.into_iter().find(|item| name_of(item) == object.name());
+        Self::found(call, found, &object.to_string())
     }
 
     pub(crate) fn with_header(self, name: HeaderName, value: &str) -> Self {

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_client::views::NetworkView;
-use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
-use gantry_model::config::{DiskMode, NicMode};
+use gantry_manifest::requests::devices::to_antispoof;
+use gantry_manifest::requests::networks::to_link_mode;
+use gantry_manifest::requests::{Defaults, devices};
+use gantry_model::config::{DiskMode, NICS_MAX};
 use gantry_model::ids::DiskUuid;
 use gantry_model::messages::{DiskDetails, InstanceDetails, NicDetails};
-use gantry_model::names::{DEVICE_NAME_EXPECTED, is_device_name};
+use gantry_model::names::NetworkName;
 use gantry_model::opcodes::{
-    DeviceAction, DeviceChange, DeviceRef, DiskValues, InstanceActivateDisks, InstanceGrowDisk,
-    InstanceReplaceDisks, InstanceSetParams, IpChoice, NicRequest, OpRequest, Precondition,
-    ReplaceMode,
+    DeviceChange, DiskValues, InstanceActivateDisks, InstanceReplaceDisks, InstanceSetParams,
+    NicRequest, ReplaceMode,
 };
 use gantry_model::units::MiB;
 use uuid::Uuid;
@@ -22,7 +23,7 @@ use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::v3::change::{Opcodes, one};
 use crate::v3::content::{Json, JsonList};
-use crate::v3::input::{NoBody, parse_list, parse_optional};
+use crate::v3::input::{NoBody, parse_optional};
 
 pub(super) fn disk_items(instance: &InstanceDetails) -> Vec<api::Disk> {
     let item = |(index, disk): (u32, &DiskDetails)| {
@@ -48,20 +49,10 @@ pub(super) fn interface_items(instance: &InstanceDetails) -> Vec<api::Interface>
         ip: nic.config.ip.map(|ip| ip.to_string()),
         ip6: nic.config.ip6.map(|ip| ip.to_string()),
         network: nic.network.as_ref().map(ToString::to_string),
-        mode: match nic.params.mode {
-            NicMode::Bridged => api::LinkMode::Bridged,
-            NicMode::Routed => api::LinkMode::Routed,
-            NicMode::Openvswitch => api::LinkMode::Openvswitch,
-            NicMode::Private => api::LinkMode::Private,
-            NicMode::User => api::LinkMode::User,
-        },
+        mode: to_link_mode(nic.params.mode),
         link: Some(nic.params.link.clone()).filter(|link| !link.is_empty()),
         vlan: Some(nic.params.vlan.clone()).filter(|vlan| !vlan.is_empty()),
-        antispoof: match nic.config.firewall.antispoof {
-            None | Some(AntiSpoof::Off) => api::AntiSpoof::Off,
-            Some(AntiSpoof::Mac) => api::AntiSpoof::Mac,
-            Some(AntiSpoof::Ip) => api::AntiSpoof::Ip,
-        },
+        antispoof: to_antispoof(nic.config.firewall.antispoof),
         rule_sets: nic.config.firewall.rule_sets.iter().map(ToString::to_string).collect(),
     };
     (0..).zip(&instance.nics).map(item).collect()
@@ -83,39 +74,22 @@ pub(crate) async fn list_disks(call: Call) -> ApiResult<JsonList<api::Disk>> {
     Ok(Json::list(&call, disk_items(&call.client.get_instance(call.key()).await?)))
 }
 
+pub(crate) async fn show_disk(call: Call) -> ApiResult<Json<api::Disk>> {
+    Ok(Json::new(&call, &find_disk(&call).await?))
+}
+
 pub(crate) async fn add_disk(call: Arc<Call>, new: api::NewDisk) -> Opcodes {
-    if new.name.as_ref().is_some_and(|name| !is_device_name(name)) {
-        return Err(ApiError::invalid("/name", format!("it must be {DEVICE_NAME_EXPECTED}")));
-    }
-    let values = DiskValues {
-        size: Some(MiB(new.size_mib.into())),
-        name: new.name,
-        ..DiskValues::default()
-    };
-    change_disk(&call, DeviceChange { action: DeviceAction::Add, device: DeviceRef::LAST, values })
+    change_disk(&call, devices::add_disk(new)?)
 }
 
 pub(crate) async fn grow_disk(call: Arc<Call>, patch: api::DiskPatch) -> Opcodes {
     let disk = find_disk(&call).await?;
-    let op = InstanceGrowDisk::new(call.instance_name()?, disk.index, MiB(patch.size_mib.into()));
-    let mut request = OpRequest::from(InstanceGrowDisk { absolute: true, ..op });
-    // The opcode takes an index, which an earlier job may give to another disk.
-    request.common.expected.push(Precondition::Disk {
-        instance: call.instance_name()?,
-        index: disk.index,
-        uuid: DiskUuid(disk.uuid),
-    });
-    one(request)
+    let size = MiB(patch.size_mib.into());
+    one(devices::grow_disk(call.instance_name()?, disk.index, DiskUuid(disk.uuid), size))
 }
 
-/// The job names the disk by its UUID, because an earlier job may give its index to another disk.
 pub(crate) async fn delete_disk(call: Arc<Call>, _: NoBody) -> Opcodes {
-    let disk = find_disk(&call).await?;
-    let device = DeviceRef::Name(disk.uuid.to_string());
-    change_disk(
-        &call,
-        DeviceChange { action: DeviceAction::Remove, device, values: DiskValues::default() },
-    )
+    change_disk(&call, devices::removal(find_disk(&call).await?.uuid))
 }
 
 fn change_disk(call: &Call, change: DeviceChange<DiskValues>) -> Opcodes {
@@ -147,27 +121,30 @@ pub(crate) async fn list_interfaces(call: Call) -> ApiResult<JsonList<api::Inter
     Ok(Json::list(&call, interface_items(&call.client.get_instance(call.key()).await?)))
 }
 
+pub(crate) async fn show_interface(call: Call) -> ApiResult<Json<api::Interface>> {
+    Ok(Json::new(&call, &find_interface(&call).await?))
+}
+
 pub(crate) async fn add_interface(call: Arc<Call>, new: api::NewInterface) -> Opcodes {
-    let values = nic_request(&call, "", new).await?;
-    change_nic(&call, DeviceChange { action: DeviceAction::Add, device: DeviceRef::LAST, values })
+    change_nic(&call, devices::addition(nic_request(&call, new).await?))
 }
 
 pub(crate) async fn update_interface(call: Arc<Call>, mut patch: api::NewInterface) -> Opcodes {
     let nic = find_interface(&call).await?;
-    // An interface that stays in its network keeps its address.
+    // An interface that stays in its network keeps its addresses.
     patch.network = patch.network.filter(|name| Some(name) != nic.network.as_ref());
-    let device = DeviceRef::Name(nic.uuid.to_string());
-    let values = nic_request(&call, "", patch).await?;
-    change_nic(&call, DeviceChange { action: DeviceAction::Modify, device, values })
+    if patch.network.is_none() {
+        patch.ip.take_if(|ip| ip == "pool" && nic.ip.is_some());
+        patch.ip6.take_if(|ip| ip == "pool" && nic.ip6.is_some());
+    }
+    if patch == api::NewInterface::default() {
+        return Ok(Vec::new());
+    }
+    change_nic(&call, devices::modification(nic.uuid, nic_request(&call, patch).await?))
 }
 
 pub(crate) async fn delete_interface(call: Arc<Call>, _: NoBody) -> Opcodes {
-    let nic = find_interface(&call).await?;
-    let device = DeviceRef::Name(nic.uuid.to_string());
-    change_nic(
-        &call,
-        DeviceChange { action: DeviceAction::Remove, device, values: NicRequest::default() },
-    )
+    change_nic(&call, devices::removal(find_interface(&call).await?.uuid))
 }
 
 fn change_nic(call: &Call, change: DeviceChange<NicRequest>) -> Opcodes {
@@ -190,43 +167,28 @@ fn find_device<T>(
     Ok(devices.swap_remove(index.ok_or_else(missing)?))
 }
 
-/// Converts the interface at `pointer`, and fills in the defaults of its network.
-pub(super) async fn nic_request(
+async fn nic_request(call: &Call, new: api::NewInterface) -> ApiResult<NicRequest> {
+    let defaults = query_network_defaults(call, std::slice::from_ref(&new)).await?;
+    Ok(devices::nic_request(new, &defaults)?)
+}
+
+/// Returns the defaults of these interfaces.
+pub(super) async fn query_network_defaults(
     call: &Call,
-    pointer: &str,
-    new: api::NewInterface,
-) -> ApiResult<NicRequest> {
-    let at = |field: &str| format!("{pointer}/{field}");
-    let rule_sets = new.rule_sets.map(|names| parse_list(&at("rule_sets"), &names)).transpose()?;
-    let mut nic = NicRequest {
-        network: parse_optional(&at("network"), new.network)?,
-        ip: parse_optional(&at("ip"), new.ip)?,
-        ip6: parse_optional(&at("ip6"), new.ip6)?,
-        mac: new.mac,
-        name: new.name,
-        mode: None,
-        link: new.link,
-        vlan: new.vlan,
-        antispoof: new.antispoof.map(|checked| match checked {
-            api::AntiSpoof::Off => AntiSpoof::Off,
-            api::AntiSpoof::Mac => AntiSpoof::Mac,
-            api::AntiSpoof::Ip => AntiSpoof::Ip,
-        }),
-        firewall: rule_sets.map(RuleSetList),
-    };
-    let Some(name) = nic.requested_network() else { return Ok(nic) };
-    let network = match call.client.get::<NetworkView>(name.as_str()).await.map_err(ApiError::from)
-    {
-        // The master reports that, without telling a member which networks exist.
-        Err(error) if error.status.is_client_error() => return Ok(nic),
-        network => network?,
-    };
-    let has_pool = network.subnet.is_some() || network.subnet6.is_some();
-    if has_pool && nic.ip6.is_none() {
-        nic.ip.get_or_insert(IpChoice::Pool);
+    interfaces: &[api::NewInterface],
+) -> ApiResult<Defaults> {
+    let mut defaults =
+        Defaults { is_member: !call.caller.rights.has(Right::Write), ..Defaults::default() };
+    let names = interfaces.iter().take(NICS_MAX).filter_map(|new| new.network.as_ref());
+    for name in names.filter_map(|name| name.parse::<NetworkName>().ok()) {
+        match call.client.get::<NetworkView>(name.as_str()).await.map_err(ApiError::from) {
+            Ok(network) => {
+                let has_pool = network.subnet.is_some() || network.subnet6.is_some();
+                defaults.has_pool.insert(name, has_pool);
+            }
+            Err(error) if error.status.is_client_error() => {}
+            Err(error) => return Err(error),
+        }
     }
-    if !call.caller.rights.has(Right::Write) {
-        nic.antispoof.get_or_insert(if has_pool { AntiSpoof::Ip } else { AntiSpoof::Mac });
-    }
-    Ok(nic)
+    Ok(defaults)
 }

@@ -3,9 +3,13 @@
 use std::sync::Arc;
 
 use gantry_api as api;
+use gantry_client::View;
 use gantry_client::views::GroupView;
 use gantry_model::config::AllocPolicy;
 use gantry_model::opcodes::{GroupAdd, GroupAssignNodes, GroupRemove, GroupSetParams};
+use gantry_model::query::Resource;
+use serde::Deserialize;
+use uuid::Uuid;
 
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
@@ -14,16 +18,31 @@ use crate::v3::content::{Json, JsonList};
 use crate::v3::input::{NoBody, non_empty, parse, parse_list};
 use crate::v3::views;
 
-fn to_group(group: GroupView) -> api::Group {
+#[derive(Deserialize)]
+struct Columns {
+    name: String,
+    uuid: Uuid,
+    alloc_policy: AllocPolicy,
+    node_list: Vec<String>,
+    custom_ndparams: api::Object,
+    tags: Vec<String>,
+}
+
+impl View for Columns {
+    const RESOURCE: Resource = Resource::Group;
+}
+
+fn to_group(group: Columns) -> api::Group {
     api::Group {
-        name: group.name.into(),
-        uuid: group.uuid.0,
+        name: group.name,
+        uuid: group.uuid,
         allocation: match group.alloc_policy {
             AllocPolicy::Preferred => api::Allocation::Preferred,
             AllocPolicy::LastResort => api::Allocation::LastResort,
             AllocPolicy::Unallocable => api::Allocation::Unallocable,
         },
-        nodes: views::texts(group.nodes),
+        nodes: group.node_list,
+        node_parameters: views::parameters(group.custom_ndparams),
         tags: group.tags,
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use gantry_api as api;
-use gantry_model::config::images::{Image, ImageKind, image_name_of, is_download, upload_location};
+use gantry_manifest::requests;
+use gantry_model::config::images::{Image, ImageKind, image_name_of, upload_location};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{FILE_CHUNK_BYTES, UploadImage, UploadStep};
-use gantry_model::names::ImageName;
 use gantry_model::opcodes::{ImageAdd, ImageCapture, ImageRemove};
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -37,8 +37,8 @@ async fn query_visible(call: &Call) -> ApiResult<Vec<Image>> {
     Ok(images)
 }
 
-pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Image>> {
-    let items = query_visible(&call).await?.into_iter().map(|image| api::Image {
+async fn query_items(call: &Call) -> ApiResult<Vec<api::Image>> {
+    let items = query_visible(call).await?.into_iter().map(|image| api::Image {
         name: image.name.into(),
         kind: match image.kind {
             ImageKind::Disk => api::ImageKind::Disk,
@@ -50,7 +50,15 @@ pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Image>> {
         source: call.caller.rights.has(Right::Read).then_some(image.source),
         created: views::time(image.ctime),
     });
-    Ok(Json::list(&call, items))
+    Ok(items.collect())
+}
+
+pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Image>> {
+    Ok(Json::list(&call, query_items(&call).await?))
+}
+
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Image>> {
+    Json::named(&call, query_items(&call).await?, |image| &image.name)
 }
 
 pub(crate) async fn list_os(call: Call) -> ApiResult<JsonList<String>> {
@@ -65,34 +73,7 @@ pub(crate) async fn list_os(call: Call) -> ApiResult<JsonList<String>> {
 }
 
 pub(crate) async fn create(_: Arc<Call>, new: api::NewImage) -> Opcodes {
-    if is_download(&new.source)
-        && new.checksum.is_none()
-        && new.checksums.is_none()
-        && !new.no_verify
-    {
-        return Err(ApiError::invalid(
-            "/checksum",
-            "a download needs it, or checksums, or no_verify",
-        ));
-    }
-    one(ImageAdd {
-        checksums: new.checksums,
-        no_verify: new.no_verify,
-        ..addition(parse("/name", &new.name)?, new.source, new.checksum)
-    })
-}
-
-fn addition(image_name: ImageName, source: String, checksum: Option<String>) -> ImageAdd {
-    ImageAdd {
-        image_name,
-        source,
-        node_name: None,
-        checksum,
-        checksums: None,
-        signature: None,
-        keyring: None,
-        no_verify: false,
-    }
+    one(requests::images::create(new)?)
 }
 
 pub(crate) async fn capture(call: Arc<Call>, new: api::NewTemplate) -> Opcodes {
@@ -114,7 +95,7 @@ pub(crate) async fn upload(call: Call) -> ApiResult {
     let checksum = call.text("checksum").map(str::to_owned);
     let op = ImageAdd {
         node_name: Some(node.name),
-        ..addition(name, upload_location(upload.id), checksum)
+        ..requests::images::addition(name, upload_location(upload.id), checksum)
     };
     let job = submit::build_job(&call, vec![op.into()])?;
     call.client.plan(job.clone()).await?;

@@ -7,6 +7,7 @@ pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod console;
 pub(crate) mod content;
+mod created;
 pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod firewall;

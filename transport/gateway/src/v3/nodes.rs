@@ -6,6 +6,7 @@ use gantry_api as api;
 use gantry_client::View;
 use gantry_client::views::NodeView;
 use gantry_client::wording::with_gantry_names;
+use gantry_manifest::requests::tag_changes;
 use gantry_model::opcodes::{
     EvacuationMode, NodeEvacuate, NodeQueryStorage, NodeRemove, NodeSetParams,
 };
@@ -19,7 +20,7 @@ use uuid::Uuid;
 
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
-use crate::v3::change::{Opcodes, one, run_at_once, run_query, tag_changes};
+use crate::v3::change::{Opcodes, one, run_at_once, run_query};
 use crate::v3::content::{Json, JsonList};
 use crate::v3::input::{NoBody, non_empty};
 use crate::v3::usage::{Loads, latest_loads};
@@ -115,7 +116,8 @@ pub(crate) async fn update(call: Arc<Call>, patch: api::NodePatch) -> Opcodes {
     };
     let object = TagObject::Node(op.node_name.clone());
     let mut ops = Vec::from_iter((!op.changes_nothing()).then(|| op.into()));
-    ops.extend(tag_changes(object, patch.add_tags, patch.remove_tags));
+    let node: NodeView = call.client.get(call.name()).await?;
+    ops.extend(tag_changes(object, &node.tags, patch.add_tags, patch.remove_tags));
     Ok(ops)
 }
 

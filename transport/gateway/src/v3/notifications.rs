@@ -6,7 +6,7 @@ use gantry_api as api;
 use gantry_model::messages::ReceiverStatus;
 use gantry_model::names::ReceiverName;
 use gantry_model::notifications::{
-    MailTls, PASSWORD, ReceiverKind, SIGNING_KEY, Severity, Target, URL,
+    MailSettings, MailTls, PASSWORD, ReceiverKind, SIGNING_KEY, Severity, Target, URL,
 };
 use gantry_model::opcodes::{NotificationRemove, NotificationSet, NotificationSilence};
 use gantry_model::units::{Millis, Seconds};
@@ -46,20 +46,36 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Notifications>> {
     Ok(Json::new(&call, &notifications))
 }
 
+pub(crate) async fn show_receiver(call: Call) -> ApiResult<Json<api::Receiver>> {
+    let receivers = call.client.query_notifications().await?.receivers;
+    Json::named(&call, receivers.into_iter().map(to_receiver), |receiver| &receiver.name)
+}
+
 fn to_receiver(
     ReceiverStatus { receiver, n_queued, failure, .. }: ReceiverStatus,
 ) -> api::Receiver {
-    let (kind, mail_to) = match receiver.target {
-        Target::Mail(settings) => (api::ReceiverKind::Mail, settings.to),
-        Target::Webhook => (api::ReceiverKind::Webhook, Vec::new()),
-        Target::Heartbeat => (api::ReceiverKind::Heartbeat, Vec::new()),
+    let (kind, mail) = match receiver.target {
+        Target::Mail(settings) => (api::ReceiverKind::Mail, Some(settings)),
+        Target::Webhook => (api::ReceiverKind::Webhook, None),
+        Target::Heartbeat => (api::ReceiverKind::Heartbeat, None),
     };
+    let mail = mail.as_ref();
     api::Receiver {
         name: receiver.name.into(),
         kind,
         severity: to_severity(receiver.severity),
         tags: receiver.tags,
-        mail_to,
+        ca_certificates: receiver.ca_certificates,
+        smtp_server: mail.map(|mail| mail.server.clone()),
+        smtp_port: mail.map(MailSettings::effective_port),
+        smtp_tls: mail.map(|mail| match mail.tls {
+            MailTls::Starttls => api::MailTls::Starttls,
+            MailTls::Implicit => api::MailTls::Implicit,
+            MailTls::None => api::MailTls::None,
+        }),
+        smtp_user: mail.and_then(|mail| mail.user.clone()),
+        mail_from: mail.map(|mail| mail.from.clone()),
+        mail_to: mail.map(|mail| mail.to.clone()).unwrap_or_default(),
         queued: n_queued,
         failure: failure.map(|failure| failure.reason),
     }

@@ -44,11 +44,15 @@ fn responses(schemas: &mut SchemaGenerator, route: &Route) -> Value {
             let job = schemas.subschema_for::<api::Submitted>();
             json!({ "202": content("The file and its job are stored.", JSON, job.as_value()) })
         }
+        Content::Accepted => {
+            let answer = schemas.subschema_for::<api::Submitted>();
+            json!({ "202": content("The change is complete.", JSON, answer.as_value()) })
+        }
         Content::Submitted => {
             let job = schemas.subschema_for::<api::Submitted>();
             let plan = schemas.subschema_for::<api::Plan>();
             json!({
-                "202": content("The job is stored.", JSON, job.as_value()),
+                "202": content("The job is stored, or none is needed.", JSON, job.as_value()),
                 "200": content("With `plan`: what the job would do.", JSON, plan.as_value()),
             })
         }
@@ -92,12 +96,13 @@ fn parameters(schemas: &mut SchemaGenerator, route: &Route) -> Value {
         };
         parameter("query", argument.name, schema, argument.doc)
     }));
-    if matches!(route.response, Content::Submitted) && route.mode != Mode::Upload {
-        let doc = "The same request with the same key gets the same job.";
+    let is_change = matches!(route.response, Content::Submitted | Content::Accepted);
+    if (is_change && route.mode != Mode::Upload) || route.id == "create_token" {
+        let doc = "The same request with the same key is carried out once; another is refused.";
         parameters.push(parameter("header", "Idempotency-Key", schema_of::<String>(), doc));
-        if route.path.contains("{instance_name}") {
-            let doc = "An ETag of the instance; the job fails if its configuration has changed.";
-            parameters.push(parameter("header", "If-Match", schema_of::<String>(), doc));
+        if let Some(kind) = super::names::kind_in_path(route.path) {
+            let doc = format!("An ETag of the {kind}; the change is refused if that is outdated.");
+            parameters.push(parameter("header", "If-Match", schema_of::<String>(), &doc));
         }
     }
     parameters.into()
@@ -194,6 +199,7 @@ fn document() -> Value {
     // For a type that is used in both directions, the stricter schema is correct in both.
     let mut schemas = generators.requests.take_definitions(true);
     schemas.extend(generators.answers.take_definitions(true));
+    gantry_manifest::schema::name_parameters(&mut schemas, &json!("string"));
     let security_schemes = json!({
         "password": { "type": "http", "scheme": "basic" },
         "token": { "type": "http", "scheme": "bearer" },

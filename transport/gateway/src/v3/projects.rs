@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use gantry_api as api;
-use gantry_model::accounts::{AccountChange, Project, ProjectChange, QuotaKind, Resources, Role};
+use gantry_manifest::requests;
+use gantry_manifest::requests::projects::{parse_role, to_members, to_quota, to_resources};
+use gantry_model::accounts::{AccountChange, Project, ProjectChange, Resources, Role};
 use gantry_model::names::ProjectName;
 
 use crate::auth::rights::Right;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
-use crate::v3::content::{Json, JsonList};
-use crate::v3::input::{parse, parse_list, parse_optional};
+use crate::v3::content::{Accepted, Json, JsonList};
+use crate::v3::input::parse;
 use crate::v3::users::apply;
 use crate::v3::views;
 
@@ -28,13 +30,8 @@ pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Project>> {
 }
 
 pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Project>> {
-    let name: ProjectName = call.parameter("project_name")?;
-    let mut projects = visible_projects(&call).await?;
-    projects.retain(|other, _| *other == name);
-    match with_usage(&call, projects).await?.pop() {
-        Some(project) => Ok(Json::new(&call, &project)),
-        None => Err(ApiError::not_found(format!("there is no project {name}"))),
-    }
+    let project = with_usage(&call, [find(&call).await?].into()).await?.pop();
+    Json::found(&call, project, "such project")
 }
 
 async fn with_usage(
@@ -50,101 +47,63 @@ async fn with_usage(
 }
 
 fn to_project(call: &Call, name: ProjectName, project: Project, used: Resources) -> api::Project {
-    let members = project.members.iter().map(|(user, role)| api::Member {
-        user: user.to_string(),
-        role: match role {
-            Role::Viewer => api::Role::Viewer,
-            Role::Operator => api::Role::Operator,
-            Role::Manager => api::Role::Manager,
-        },
-    });
-    let limit = |kind| project.quota.get(&kind).copied();
     api::Project {
         right: views::right(call.caller.rights.level_in(&name).unwrap_or(Right::List)),
         name: name.into(),
+        members: to_members(&project),
+        quota: to_quota(&project.quota),
         description: project.description,
-        members: members.collect(),
         networks: views::texts(project.networks),
         images: views::texts(project.images),
         disk_template: project.disk_template.map(|template| template.to_string()),
-        quota: api::Quota {
-            instances: limit(QuotaKind::Instances),
-            vcpus: limit(QuotaKind::Vcpus),
-            memory_mib: limit(QuotaKind::Memory),
-            disk_mib: limit(QuotaKind::Disk),
-            snapshots: limit(QuotaKind::Snapshots),
-        },
-        usage: api::Resources {
-            instances: used.get(QuotaKind::Instances),
-            vcpus: used.get(QuotaKind::Vcpus),
-            memory_mib: used.get(QuotaKind::Memory),
-            disk_mib: used.get(QuotaKind::Disk),
-            snapshots: used.get(QuotaKind::Snapshots),
-        },
+        usage: to_resources(used),
     }
 }
 
-pub(crate) async fn create(call: Call, new: api::NewProject) -> ApiResult<()> {
-    let name = parse("/name", &new.name)?;
-    let mut changes = to_changes(&name, "/settings", new.settings)?;
-    changes.insert(0, AccountChange::AddProject(name));
+pub(crate) async fn create(call: Call, new: api::NewProject) -> ApiResult<Accepted> {
+    let name: ProjectName = parse("/name", &new.name)?;
+    let settings = requests::projects::update(new.settings, &Project::default());
+    let settings = settings.map_err(|error| error.below("/settings"))?;
+    let mut changes = vec![AccountChange::AddProject(name.clone())];
+    changes.extend(in_project(&name, settings));
     apply(&call, changes).await
 }
 
-pub(crate) async fn update(call: Call, patch: api::ProjectPatch) -> ApiResult<()> {
-    apply(&call, to_changes(&call.parameter("project_name")?, "", patch)?).await
+pub(crate) async fn update(call: Call, patch: api::ProjectPatch) -> ApiResult<Accepted> {
+    let (name, project) = find(&call).await?;
+    apply(&call, in_project(&name, requests::projects::update(patch, &project)?)).await
 }
 
-fn to_changes(
-    name: &ProjectName,
-    pointer: &str,
-    patch: api::ProjectPatch,
-) -> ApiResult<Vec<AccountChange>> {
-    let at = |field: &str| format!("{pointer}/{field}");
-    let mut changes = Vec::from_iter(patch.description.map(ProjectChange::Description));
-    if let Some(names) = patch.networks {
-        changes.push(ProjectChange::Networks(parse_list(&at("networks"), &names)?));
-    }
-    if let Some(names) = patch.images {
-        changes.push(ProjectChange::Images(parse_list(&at("images"), &names)?));
-    }
-    if let Some(text) = patch.disk_template {
-        let text = Some(text).filter(|text| !text.is_empty());
-        changes.push(ProjectChange::DiskTemplate(parse_optional(&at("disk_template"), text)?));
-    }
-    if let Some(quota) = patch.quota {
-        changes.extend([
-            ProjectChange::Limit(QuotaKind::Instances, quota.instances),
-            ProjectChange::Limit(QuotaKind::Vcpus, quota.vcpus),
-            ProjectChange::Limit(QuotaKind::Memory, quota.memory_mib),
-            ProjectChange::Limit(QuotaKind::Disk, quota.disk_mib),
-            ProjectChange::Limit(QuotaKind::Snapshots, quota.snapshots),
-        ]);
-    }
-    Ok(changes
-        .into_iter()
-        .map(|change| AccountChange::ChangeProject(name.clone(), change))
-        .collect())
-}
-
-pub(crate) async fn delete(call: Call) -> ApiResult<()> {
+pub(crate) async fn delete(call: Call) -> ApiResult<Accepted> {
     apply(&call, vec![AccountChange::RemoveProject(call.parameter("project_name")?)]).await
 }
 
-pub(crate) async fn set_member(call: Call, membership: api::Membership) -> ApiResult<()> {
-    let role = match membership.role {
-        api::Role::Viewer => Role::Viewer,
-        api::Role::Operator => Role::Operator,
-        api::Role::Manager => Role::Manager,
-    };
-    change_member(&call, Some(role)).await
+pub(crate) async fn show_member(call: Call) -> ApiResult<Json<api::Member>> {
+    let user: String = call.parameter("user_name")?;
+    let member = to_members(&find(&call).await?.1).into_iter().find(|member| member.user == user);
+    Json::found(&call, member, &format!("member {user}"))
 }
 
-pub(crate) async fn remove_member(call: Call) -> ApiResult<()> {
+pub(crate) async fn set_member(call: Call, membership: api::Membership) -> ApiResult<Accepted> {
+    change_member(&call, Some(parse_role(membership.role))).await
+}
+
+pub(crate) async fn remove_member(call: Call) -> ApiResult<Accepted> {
     change_member(&call, None).await
 }
 
-async fn change_member(call: &Call, role: Option<Role>) -> ApiResult<()> {
+async fn change_member(call: &Call, role: Option<Role>) -> ApiResult<Accepted> {
     let change = ProjectChange::Member(call.parameter("user_name")?, role);
-    apply(call, vec![AccountChange::ChangeProject(call.parameter("project_name")?, change)]).await
+    apply(call, in_project(&call.parameter("project_name")?, vec![change])).await
+}
+
+/// Returns the project in the path, if the user may see it.
+async fn find(call: &Call) -> ApiResult<(ProjectName, Project)> {
+    let name: ProjectName = call.parameter("project_name")?;
+    let found = visible_projects(call).await?.remove_entry(&name);
+    found.ok_or_else(|| ApiError::not_found(format!("there is no project {name}")))
+}
+
+fn in_project(name: &ProjectName, changes: Vec<ProjectChange>) -> Vec<AccountChange> {
+    changes.into_iter().map(|change| AccountChange::ChangeProject(name.clone(), change)).collect()
 }

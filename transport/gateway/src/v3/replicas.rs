@@ -10,6 +10,7 @@ use gantry_model::units::{Millis, Seconds};
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::v3::change::{Opcodes, one};
+use crate::v3::content::Json;
 use crate::v3::input::{NoBody, parse_optional};
 use crate::v3::views;
 
@@ -26,6 +27,11 @@ pub(super) fn replica_item(replica: &ReplicaDetails) -> api::Replica {
 fn parse_seconds(pointer: &str, count: Option<u32>) -> ApiResult<Option<Seconds>> {
     serde_json::from_value(count.into())
         .map_err(|error| ApiError::invalid(pointer, error.to_string()))
+}
+
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Replica>> {
+    let replica = call.client.get_instance(call.key()).await?.replica;
+    Json::found(&call, replica.as_ref().map(replica_item), "replica")
 }
 
 pub(crate) async fn update(call: Arc<Call>, patch: api::ReplicaPatch) -> Opcodes {

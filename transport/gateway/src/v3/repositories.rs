@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use gantry_api as api;
+use gantry_manifest::requests;
 use gantry_model::config::backups::{ACCESS_KEY, KEY, Retention, SECRET_KEY};
 use gantry_model::config::drills::BootSign;
-use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::{
     BackupCopy, BackupPrune, BackupVerify, RepositoryRemove, RepositorySet,
 };
@@ -17,13 +17,14 @@ use crate::v3::content::{Json, JsonList};
 use crate::v3::input::{NoBody, parse, secrets};
 use crate::v3::views;
 
-pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Repository>> {
+async fn query(call: &Call) -> ApiResult<Vec<api::Repository>> {
     let repositories = call.client.query_repositories().await?;
     let items = repositories.into_iter().map(|(repository, tasks)| {
         let Retention { last, daily, weekly, monthly } = repository.keep;
         api::Repository {
             next_run: repository.next_round(crate::now()).ok().flatten().map(views::time),
             name: repository.name.into(),
+            region: repository.place.starts_with("s3:").then_some(repository.region),
             location: repository.place,
             schedule: repository.schedule.as_ref().map(ToString::to_string),
             time_zone: repository.time_zone.to_string(),
@@ -42,7 +43,15 @@ pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Repository>> {
             damaged_backups: tasks.damaged.len(),
         }
     });
-    Ok(Json::list(&call, items))
+    Ok(items.collect())
+}
+
+pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Repository>> {
+    Ok(Json::list(&call, query(&call).await?))
+}
+
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Repository>> {
+    Json::named(&call, query(&call).await?, |repository| &repository.name)
 }
 
 pub(crate) async fn list_results(call: Call) -> ApiResult<JsonList<api::BackupResult>> {
@@ -68,37 +77,12 @@ pub(crate) async fn create(_: Arc<Call>, new: api::NewRepository) -> Opcodes {
         secrets: secrets.into(),
         region: new.region,
         as_of: new.as_of.map(|at| u64::try_from(at.0.as_second()).unwrap_or_default()),
-        ..to_opcode(parse("/name", &new.name)?, new.settings)
+        ..requests::repositories::update(parse("/name", &new.name)?, new.settings)
     })
 }
 
 pub(crate) async fn update(call: Arc<Call>, patch: api::RepositoryPatch) -> Opcodes {
-    one(to_opcode(call.parameter("repository_name")?, patch))
-}
-
-fn to_opcode(name: RepositoryName, patch: api::RepositoryPatch) -> RepositorySet {
-    let keep = patch.keep.as_ref();
-    RepositorySet {
-        name,
-        place: None,
-        secrets: Default::default(),
-        region: None,
-        keep_last: keep.map(|keep| keep.last),
-        keep_daily: keep.map(|keep| keep.daily),
-        keep_weekly: keep.map(|keep| keep.weekly),
-        keep_monthly: keep.map(|keep| keep.monthly),
-        schedule: patch.schedule,
-        time_zone: patch.time_zone,
-        tag: patch.tag,
-        drill_schedule: patch.drill_schedule,
-        drill_tag: None,
-        drill_pattern: patch.drill_pattern,
-        drill_timeout: None,
-        drill_disk_template: None,
-        copy_of: patch.copy_of,
-        lock_days: patch.lock_days,
-        as_of: None,
-    }
+    one(requests::repositories::update(call.parameter("repository_name")?, patch))
 }
 
 pub(crate) async fn delete(call: Arc<Call>, _: NoBody) -> Opcodes {

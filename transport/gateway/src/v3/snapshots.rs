@@ -33,6 +33,13 @@ pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::Snapshot>> {
     Ok(Json::list(&call, snapshot_items(&call.client.get_instance(call.key()).await?.snapshots)))
 }
 
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Snapshot>> {
+    let name: String = call.parameter("snapshot_name")?;
+    let snapshots = snapshot_items(&call.client.get_instance(call.key()).await?.snapshots);
+    let found = snapshots.into_iter().find(|snapshot| snapshot.name == name);
+    Json::found(&call, found, &format!("snapshot {name}"))
+}
+
 pub(crate) async fn create(call: Arc<Call>, new: api::NewSnapshot) -> Opcodes {
     one(InstanceTakeSnapshot {
         instance_name: call.instance_name()?,

@@ -7,6 +7,7 @@ use gantry_client::NewToken;
 use gantry_model::accounts::{
     AccountChange, PasswordHash, TOKEN_DAYS_DEFAULT, Token, TokenRequest, UserName,
 };
+use gantry_model::messages::{AccountsOutcome, ChangeAccounts};
 use hyper::StatusCode;
 use serde_json::json;
 use uuid::Uuid;
@@ -17,25 +18,33 @@ use crate::call::Call;
 use crate::dispatch::audit_denial;
 use crate::response::{ApiError, ApiResult};
 use crate::v3::change::run_at_once;
-use crate::v3::content::{Json, JsonList};
+use crate::v3::content::{Accepted, Json, JsonList};
 use crate::v3::input::{check_password, parse, parse_optional};
-use crate::v3::views;
+use crate::v3::{names, views};
 
 /// Applies the changes, and records them in the audit log without their hashes.
-pub(super) async fn apply(call: &Call, changes: Vec<AccountChange>) -> ApiResult<()> {
-    if changes.is_empty() {
-        return Err(ApiError::bad_request("the body has nothing to change"));
-    }
+pub(super) async fn apply(call: &Call, changes: Vec<AccountChange>) -> ApiResult<Accepted> {
+    let changed = send(call, changes).await? != AccountsOutcome::Unchanged;
+    Ok(Accepted(api::Submitted { job: None, changed }))
+}
+
+async fn send(call: &Call, changes: Vec<AccountChange>) -> ApiResult<AccountsOutcome> {
     let details = changes.iter().filter_map(|change| match change {
         AccountChange::CheckPassword(..) => None,
         AccountChange::SetPassword(user, _) => Some(json!({ "set_password": user })),
         AccountChange::AddToken { id, request, .. } => Some(json!({ "add_token": [id, request] })),
         other => Some(json!(other)),
     });
-    run_at_once(call, details.collect(), call.client.change_accounts(changes)).await
+    let details = details.collect();
+    let message = ChangeAccounts {
+        changes,
+        expected: names::read_if_match(call)?,
+        request: call.header("idempotency-key").map(|_| call.client.next_request_id()),
+    };
+    run_at_once(call, details, call.client.change_accounts_with(&message)).await
 }
 
-pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::User>> {
+async fn query(call: &Call) -> ApiResult<Vec<api::User>> {
     let accounts = call.accounts().await?;
     let mut projects = BTreeMap::<&UserName, Vec<String>>::new();
     for (name, project) in &accounts.projects {
@@ -49,10 +58,18 @@ pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::User>> {
         has_password: user.password.is_some(),
         projects: projects.remove(name).unwrap_or_default(),
     });
-    Ok(Json::list(&call, items))
+    Ok(items.collect())
 }
 
-pub(crate) async fn create(call: Call, new: api::NewUser) -> ApiResult<()> {
+pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::User>> {
+    Ok(Json::list(&call, query(&call).await?))
+}
+
+pub(crate) async fn show(call: Call) -> ApiResult<Json<api::User>> {
+    Json::named(&call, query(&call).await?, |user| &user.name)
+}
+
+pub(crate) async fn create(call: Call, new: api::NewUser) -> ApiResult<Accepted> {
     let name: UserName = parse("/name", &new.name)?;
     if call.gateway.access.is_in_file(name.as_str()) {
         let text = format!("the gateway's users file has a user {name}, who would hide this one");
@@ -68,7 +85,7 @@ pub(crate) async fn create(call: Call, new: api::NewUser) -> ApiResult<()> {
     apply(&call, changes).await
 }
 
-pub(crate) async fn update(call: Call, patch: api::UserPatch) -> ApiResult<()> {
+pub(crate) async fn update(call: Call, patch: api::UserPatch) -> ApiResult<Accepted> {
     let name: UserName = call.parameter("user_name")?;
     let mut changes = match (patch.right, patch.remove_right) {
         (Some(_), true) => {
@@ -77,17 +94,23 @@ pub(crate) async fn update(call: Call, patch: api::UserPatch) -> ApiResult<()> {
         (None, false) => Vec::new(),
         (right, _) => vec![AccountChange::SetRight(name.clone(), right.map(to_right))],
     };
+    if !call.accounts().await?.users.contains_key(&name) {
+        return Err(ApiError::not_found(format!("there is no user {name}")));
+    }
     if let Some(password) = patch.password {
         changes.push(AccountChange::SetPassword(name, hash(&call, "/password", password).await?));
     }
     apply(&call, changes).await
 }
 
-pub(crate) async fn delete(call: Call) -> ApiResult<()> {
+pub(crate) async fn delete(call: Call) -> ApiResult<Accepted> {
     apply(&call, vec![AccountChange::RemoveUser(call.parameter("user_name")?)]).await
 }
 
-pub(crate) async fn change_password(call: Call, request: api::PasswordChange) -> ApiResult<()> {
+pub(crate) async fn change_password(
+    call: Call,
+    request: api::PasswordChange,
+) -> ApiResult<Accepted> {
     let Credential::Account(name, old) = call.caller.credential.clone() else {
         return Err(ApiError::forbidden(
             "only a user of the cluster who has logged in with it can change a password",
@@ -148,7 +171,9 @@ pub(crate) async fn create_token(
             name
         }
         _ if call.caller.rights.has(Right::Write) => {
-            requested.ok_or_else(|| ApiError::invalid("/user", "name a user of the cluster"))?
+            let own = call.caller.name.parse().ok().filter(|_| call.caller.is_account());
+            let missing = || ApiError::invalid("/user", "name a user of the cluster");
+            requested.or(own).ok_or_else(missing)?
         }
         // Otherwise a token could extend its own life.
         _ => {
@@ -163,15 +188,27 @@ pub(crate) async fn create_token(
         right: to_right(new.right),
         project: parse_optional("/project", new.project)?,
         valid_days: new.valid_days.unwrap_or(TOKEN_DAYS_DEFAULT),
+        parent: match call.caller.credential {
+            Credential::Token(id) => Some(id),
+            _ => None,
+        },
     };
     let NewToken { id, secret, change } = NewToken::generate(request);
     changes.push(change);
-    apply(&call, changes).await?;
+    if send(&call, changes).await? == AccountsOutcome::Repeated {
+        let text = "this request has created a token before, and its secret is shown only once; \
+                    revoke that token, and use a new idempotency key";
+        return Err(ApiError::new(StatusCode::CONFLICT, "already_exists", text));
+    }
     let token = find_token(&call, id).await?;
     Ok(Json::new(&call, &api::IssuedToken { token, secret }))
 }
 
-pub(crate) async fn revoke_token(call: Call) -> ApiResult<()> {
+pub(crate) async fn show_token(call: Call) -> ApiResult<Json<api::Token>> {
+    Ok(Json::new(&call, &find_token(&call, call.parameter("token_id")?).await?))
+}
+
+pub(crate) async fn revoke_token(call: Call) -> ApiResult<Accepted> {
     let token = find_token(&call, call.parameter("token_id")?).await?;
     apply(&call, vec![AccountChange::RevokeToken(token.id)]).await
 }
@@ -189,6 +226,7 @@ fn to_token(token: &Token) -> api::Token {
         description: token.description.clone(),
         right: views::right(token.right),
         project: token.project.clone().map(String::from),
+        parent: token.parent,
         created: views::time(token.created),
         expires: views::time(token.expires),
     }

@@ -72,7 +72,9 @@ pub(super) fn job(record: &JobRecord) -> api::Job {
         record.ops.iter().filter_map(|op| op.result.as_ref().filter(|result| result.is_object()));
     let submitted = results.filter_map(|result| SubmittedJobs::deserialize(result).ok());
     let follow_ups = submitted.flat_map(|submitted| submitted.jobs).map(|job| job.id.0).collect();
-    api::Job { item, ops: record.ops.iter().map(op).collect(), follow_ups }
+    let succeeded = record.ops.iter().filter(|op| op.status == JobStatus::Success);
+    let created = succeeded.flat_map(super::created::by_opcode).collect();
+    api::Job { item, ops: record.ops.iter().map(op).collect(), follow_ups, created }
 }
 
 pub(super) fn job_status(status: JobStatus) -> api::JobStatus {
@@ -126,7 +128,7 @@ fn step(record: &StepRecord) -> api::Step {
 }
 
 pub(crate) fn plan(plan: JobPlan) -> api::Plan {
-    api::Plan { ops: plan.ops.into_iter().map(planned_op).collect() }
+    api::Plan { changed: true, ops: plan.ops.into_iter().map(planned_op).collect() }
 }
 
 fn planned_op(plan: OpPlan) -> api::PlannedOp {

@@ -90,6 +90,7 @@ pub fn instance_details(
         osparams: instance.osparams.clone(),
         network_port: instance.network_port,
         hypervisor: instance.hypervisor(),
+        profile: instance.profile,
         hvparams,
         own_hvparams: RawHvParams::from(&instance.hvparams),
         beparams: params::beparams(state, instance),

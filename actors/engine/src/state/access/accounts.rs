@@ -1,5 +1,6 @@
 //! Applies changes of users, tokens and projects.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gantry_model::accounts::{
@@ -76,6 +77,7 @@ impl ClusterState {
             AccountChange::ChangeProject(name, change) => self.change_project(name, change)?,
             AccountChange::RemoveProject(name) => self.remove_project(name)?,
         }
+        revoke_orphans(&mut self.accounts_mut().tokens);
         check_size(&self.accounts)
     }
 
@@ -142,7 +144,8 @@ impl ClusterState {
         request: &TokenRequest,
         at: Timestamp,
     ) -> Result<(), Fault> {
-        let TokenRequest { user, description, right, project, valid_days } = request.clone();
+        let TokenRequest { user, description, right, project, valid_days, parent } =
+            request.clone();
         // A token would outlive the user's removal at the provider.
         check_local(&user, "token")?;
         check_description(&description)?;
@@ -162,7 +165,12 @@ impl ClusterState {
             let text = format!("{user} has {TOKENS_PER_USER_MAX} tokens; revoke one first");
             return refuse(FaultCode::InsufficientResources, text);
         }
-        let expires = Timestamp(at.0 + u64::from(valid_days) * MICROS_PER_DAY);
+        let mut expires = Timestamp(at.0 + u64::from(valid_days) * MICROS_PER_DAY);
+        if let Some(parent) = parent {
+            let found = tokens.iter().find(|token| token.id == parent);
+            let found = found.ok_or_else(|| not_known_fault("Token", &parent.to_string()))?;
+            expires = expires.min(found.expires);
+        }
         let secret_hash = secret_hash.to_owned();
         tokens.push(Token {
             id,
@@ -171,6 +179,7 @@ impl ClusterState {
             secret_hash,
             right,
             project,
+            parent,
             created: at,
             expires,
         });
@@ -252,6 +261,14 @@ impl ClusterState {
         accounts.tokens.retain(|token| token.project.as_ref() != Some(name));
         Ok(())
     }
+}
+
+/// Removes the tokens whose parent is gone. A parent is older, so one pass finds all descendants.
+fn revoke_orphans(tokens: &mut Vec<Token>) {
+    let mut kept = BTreeSet::new();
+    tokens.retain(|token| {
+        token.parent.is_none_or(|parent| kept.contains(&parent)) && kept.insert(token.id)
+    });
 }
 
 fn check_local(user: &UserName, credential: &str) -> Result<(), Fault> {

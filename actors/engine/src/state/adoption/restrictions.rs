@@ -102,6 +102,7 @@ impl ClusterState {
 
     fn check_delta(&self, known: &GanetiParameters, delta: &ConfigDelta) -> Verdict {
         match delta {
+            ConfigDelta::Expect(_) | ConfigDelta::Request(_) => Ok(()),
             ConfigDelta::ClusterDestroy | ConfigDelta::ClusterHandOver { .. } => {
                 forbid("its configuration gone")
             }

@@ -114,6 +114,8 @@ impl ClusterState {
             ConfigDelta::Trust(change) => self.change_trust(change),
             ConfigDelta::InstanceAdd(instance) => self.add_instance(instance),
             ConfigDelta::MemoryCheck { node, limit } => self.check_memory(*node, *limit),
+            ConfigDelta::Expect(expectation) => self.check_expectation(expectation),
+            ConfigDelta::Request(request) => self.claim_request(*request),
             ConfigDelta::InstanceRemove { instance } => self.remove_instance(*instance),
             ConfigDelta::DiskDetach(detached) => self.detach_disk(detached),
             ConfigDelta::Replicas { disk, update } => self.update_replicas(*disk, update, at),

@@ -158,8 +158,10 @@ impl ClusterState {
         at: Timestamp,
     ) -> Result<(), Fault> {
         let mut result = None;
+        let mut created = Vec::new();
         if let StepAction::Config(deltas) = &step.action {
             let last_job = self.last_job;
+            created = self.created_by(deltas);
             self.change_config(deltas, at)?;
             if self.last_job != last_job {
                 self.link_follow_ups(entry, op_idx, last_job.next())?;
@@ -172,6 +174,7 @@ impl ClusterState {
         }
         self.with_job(entry, |job| {
             let op = op_mut(job, op_idx)?;
+            op.created.extend(created);
             if op.steps.len() != seq as usize || seq >= STEPS_MAX {
                 let text = format!("step {seq} cannot follow {} steps", op.steps.len());
                 return Err(Fault::new(FaultCode::InternalError, text));

@@ -2,6 +2,7 @@
 
 pub(super) mod busy;
 pub(super) mod control;
+mod created;
 pub(super) mod journal;
 pub(super) mod submitter;
 pub(super) mod task_records;

@@ -6,7 +6,9 @@ use gantry_framework::error::CommandError;
 use gantry_model::config::disks::Reach;
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::ids::InstanceUuid;
+use gantry_model::ids::Serial;
 use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::objects::{Expectation, ObjectRef, Version};
 use gantry_model::opcodes::Precondition;
 use gantry_model::query::{InstanceStatus, Resource};
 use serde::Deserialize;
@@ -91,11 +93,10 @@ fn expect_stopped(instance: &Movable) -> Result<Precondition, CommandError> {
             "first run `gantry instance start {name}` or `gantry instance stop {name}`"
         )));
     }
-    Ok(Precondition::Serial {
-        instance: name.clone(),
-        uuid: instance.uuid,
-        serial: instance.serial_no,
-    })
+    Ok(Precondition::Unchanged(Expectation {
+        object: ObjectRef::Instance(name.clone()),
+        version: Some(Version::of_instance(instance.uuid, Serial(instance.serial_no))),
+    }))
 }
 
 fn find_option_for_shared_disks(migration: &migrate::Args) -> Option<&'static str> {

@@ -173,6 +173,7 @@ async fn query_backups(client: &Client, typed: &BTreeMap<String, String>) -> Opt
     let instance = typed.get("from").or(typed.get("instance_name"))?;
     let repository = typed.get("repository").map(|name| RepositoryName::new(name.as_str()));
     let op = BackupCatalog {
+        backup: None,
         repository: repository.transpose().ok()?,
         instance_name: Some(InstanceName::new(instance.as_str()).ok()?),
     };

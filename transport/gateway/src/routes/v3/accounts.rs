@@ -47,6 +47,9 @@ pub(super) fn user_routes() -> Vec<Route> {
         operation("create_user", "POST /3/users", WRITE)
             .summary("Add a user")
             .takes_body(users::create),
+        operation("get_user", "GET /3/users/{user_name}", WRITE)
+            .summary("Show a user")
+            .shows(users::show),
         operation("update_user", "PATCH /3/users/{user_name}", WRITE)
             .summary("Change a user")
             .takes_body(users::update),
@@ -59,6 +62,9 @@ pub(super) fn user_routes() -> Vec<Route> {
         operation("create_token", "POST /3/tokens", LOGIN)
             .summary("Create a token")
             .takes_body(users::create_token),
+        operation("get_token", "GET /3/tokens/{token_id}", LOGIN)
+            .summary("Show a token")
+            .answers(users::show_token),
         operation("revoke_token", "DELETE /3/tokens/{token_id}", LOGIN)
             .summary("Revoke a token")
             .answers(users::revoke_token),
@@ -75,13 +81,16 @@ pub(super) fn project_routes() -> Vec<Route> {
             .takes_body(projects::create),
         operation("get_project", "GET /3/projects/{project_name}", READ_SOME)
             .summary("Show a project")
-            .answers(projects::show),
+            .shows(projects::show),
         operation("update_project", "PATCH /3/projects/{project_name}", WRITE)
             .summary("Change a project")
             .takes_body(projects::update),
         operation("delete_project", "DELETE /3/projects/{project_name}", WRITE)
             .summary("Remove an empty project")
             .answers(projects::delete),
+        operation("get_member", "GET /3/projects/{project_name}/members/{user_name}", READ_SOME)
+            .summary("Show a member")
+            .shows(projects::show_member),
         operation("set_member", "PUT /3/projects/{project_name}/members/{user_name}", WRITE)
             .summary("Give a user a role")
             .takes_body(projects::set_member),

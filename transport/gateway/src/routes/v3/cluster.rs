@@ -23,7 +23,7 @@ pub(super) fn cluster_routes() -> Vec<Route> {
             .answers(openapi::show),
         operation("get_cluster", "GET /3/cluster", READ)
             .summary("Show the cluster")
-            .answers(cluster::show),
+            .shows(cluster::show),
         operation("update_cluster", "PATCH /3/cluster", WRITE)
             .summary("Change the cluster")
             .submits(cluster::update),
@@ -110,6 +110,9 @@ pub(super) fn notification_routes() -> Vec<Route> {
         operation("create_receiver", "POST /3/notifications/receivers", WRITE)
             .summary("Add a receiver")
             .submits(notifications::create),
+        operation("get_receiver", "GET /3/notifications/receivers/{receiver_name}", READ)
+            .summary("Show a receiver")
+            .shows(notifications::show_receiver),
         operation("update_receiver", "PATCH /3/notifications/receivers/{receiver_name}", WRITE)
             .summary("Change a receiver")
             .submits(notifications::update),

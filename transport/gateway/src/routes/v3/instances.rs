@@ -17,6 +17,7 @@ const INSTANCE_LIST: &[Argument] = &[
     choice::<gantry_api::InstanceStatus>("status", "Only the instances with this status."),
     argument("node", ArgumentKind::Text, "Only those that this node runs."),
     argument("project", ArgumentKind::Text, "Only those of this project."),
+    argument("tag", ArgumentKind::Text, "Only those with this tag."),
     choice::<gantry_api::InstanceOrder>(
         "sort",
         "The default is `name`. With any other, changes can shift the pages.",
@@ -105,6 +106,9 @@ pub(super) fn disk_routes() -> Vec<Route> {
         operation("add_disk", "POST /3/instances/{instance_name}/disks", MANAGE)
             .summary("Add a disk")
             .submits(devices::add_disk),
+        operation("get_disk", "GET /3/instances/{instance_name}/disks/{disk}", READ_INSTANCE)
+            .summary("Show a disk")
+            .shows(devices::show_disk),
         operation("grow_disk", "PATCH /3/instances/{instance_name}/disks/{disk}", MANAGE)
             .summary("Grow a disk")
             .submits(devices::grow_disk),
@@ -128,6 +132,13 @@ pub(super) fn interface_routes() -> Vec<Route> {
         operation("add_interface", "POST /3/instances/{instance_name}/interfaces", MANAGE)
             .summary("Add an interface")
             .submits(devices::add_interface),
+        operation(
+            "get_interface",
+            "GET /3/instances/{instance_name}/interfaces/{interface}",
+            READ_INSTANCE,
+        )
+        .summary("Show an interface")
+        .shows(devices::show_interface),
         operation(
             "update_interface",
             "PATCH /3/instances/{instance_name}/interfaces/{interface}",
@@ -154,6 +165,13 @@ pub(super) fn snapshot_routes() -> Vec<Route> {
             .summary("Take a snapshot")
             .submits(snapshots::create),
         operation(
+            "get_snapshot",
+            "GET /3/instances/{instance_name}/snapshots/{snapshot_name}",
+            READ_INSTANCE,
+        )
+        .summary("Show a snapshot")
+        .shows(snapshots::show),
+        operation(
             "revert_snapshot",
             "POST /3/instances/{instance_name}/snapshots/{snapshot_name}/revert",
             MANAGE,
@@ -172,6 +190,9 @@ pub(super) fn snapshot_routes() -> Vec<Route> {
 
 pub(super) fn replica_routes() -> Vec<Route> {
     vec![
+        operation("get_replica", "GET /3/instances/{instance_name}/replica", READ_INSTANCE)
+            .summary("Show the replica of local disks")
+            .shows(replicas::show),
         operation("update_replica", "PATCH /3/instances/{instance_name}/replica", WRITE)
             .summary("Add or change the replica of local disks")
             .submits(replicas::update),

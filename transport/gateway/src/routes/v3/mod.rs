@@ -101,6 +101,19 @@ impl Operation {
         })
     }
 
+    /// Like [`Self::answers`], for a resource whose ETag a change can give as `If-Match`.
+    fn shows<A, F>(self, handle: impl Fn(Call) -> F + Copy + Send + Sync + 'static) -> Route
+    where
+        A: Answer + 'static,
+        F: Future<Output = ApiResult<A>> + Send + 'static,
+    {
+        self.answers(move |mut call| async move {
+            // A version that is older than the body can only make a change fail.
+            call.version = call.client.query_version(names::object_in_path(&call)?).await?;
+            handle(call).await
+        })
+    }
+
     fn into_route<A, F>(self, handle: impl Fn(Call) -> F + Send + Sync + 'static) -> Route
     where
         A: Answer + 'static,

@@ -17,7 +17,7 @@ pub(super) fn node_routes() -> Vec<Route> {
         operation("list_nodes", "GET /3/nodes", READ).summary("List nodes").answers(nodes::list),
         operation("get_node", "GET /3/nodes/{node_name}", READ)
             .summary("Show a node")
-            .answers(nodes::show),
+            .shows(nodes::show),
         operation("update_node", "PATCH /3/nodes/{node_name}", WRITE)
             .summary("Change a node")
             .submits(nodes::update),
@@ -69,7 +69,7 @@ pub(super) fn group_routes() -> Vec<Route> {
             .submits(groups::create),
         operation("get_group", "GET /3/groups/{group_name}", READ)
             .summary("Show a node group")
-            .answers(groups::show),
+            .shows(groups::show),
         operation("update_group", "PATCH /3/groups/{group_name}", WRITE)
             .summary("Change a node group")
             .submits(groups::update),
@@ -90,15 +90,18 @@ pub(super) fn network_routes() -> Vec<Route> {
         operation("create_network", "POST /3/networks", WRITE)
             .summary("Create a network")
             .submits(networks::create),
-        operation("get_network", "GET /3/networks/{network_name}", READ)
+        operation("get_network", "GET /3/networks/{network_name}", READ_SOME)
             .summary("Show a network")
-            .answers(networks::show),
+            .shows(networks::show),
         operation("update_network", "PATCH /3/networks/{network_name}", WRITE)
             .summary("Change a network")
             .submits(networks::update),
         operation("delete_network", "DELETE /3/networks/{network_name}", WRITE)
             .summary("Remove a network")
             .submits(networks::delete),
+        operation("get_connection", "GET /3/networks/{network_name}/groups/{group_name}", READ)
+            .summary("Show the connection of a node group")
+            .shows(networks::show_connection),
         operation("connect_network", "PUT /3/networks/{network_name}/groups/{group_name}", WRITE)
             .summary("Connect a node group")
             .submits(networks::connect),
@@ -112,6 +115,9 @@ pub(super) fn network_routes() -> Vec<Route> {
         operation("add_forward", "POST /3/networks/{network_name}/forwards", WRITE)
             .summary("Forward a port into a private network")
             .submits(networks::add_forward),
+        operation("get_forward", "GET /3/networks/{network_name}/forwards/{protocol}/{port}", READ)
+            .summary("Show a forwarded port")
+            .shows(networks::show_forward),
         operation(
             "delete_forward",
             "DELETE /3/networks/{network_name}/forwards/{protocol}/{port}",
@@ -130,6 +136,9 @@ pub(super) fn firewall_routes() -> Vec<Route> {
         operation("create_rule_set", "POST /3/firewall", WRITE)
             .summary("Create a rule set")
             .submits(firewall::create),
+        operation("get_rule_set", "GET /3/firewall/{rule_set_name}", READ)
+            .summary("Show a rule set")
+            .shows(firewall::show),
         operation("update_rule_set", "PATCH /3/firewall/{rule_set_name}", WRITE)
             .summary("Replace its rules")
             .submits(firewall::update),

@@ -32,6 +32,9 @@ pub(super) fn backup_routes() -> Vec<Route> {
             .summary("List the backups in a repository")
             .answers(backups::of_repository)
             .with_arguments(&[BACKUPS_OF]),
+        operation("get_backup", "GET /3/repositories/{repository_name}/backups/{backup_id}", READ)
+            .summary("Show a backup")
+            .shows(backups::show),
         operation(
             "restore_as_new",
             "POST /3/repositories/{repository_name}/backups/{backup_id}/restore",
@@ -52,7 +55,8 @@ pub(super) fn backup_routes() -> Vec<Route> {
             WRITE,
         )
         .summary("Protect a backup, or end that")
-        .submits(backups::update),
+        .submits(backups::update)
+        .with_mode(Mode::OutsideConfiguration),
     ]
 }
 
@@ -64,6 +68,9 @@ pub(super) fn repository_routes() -> Vec<Route> {
         operation("create_repository", "POST /3/repositories", WRITE)
             .summary("Add a repository")
             .submits(repositories::create),
+        operation("get_repository", "GET /3/repositories/{repository_name}", READ)
+            .summary("Show a repository")
+            .shows(repositories::show),
         operation("update_repository", "PATCH /3/repositories/{repository_name}", WRITE)
             .summary("Change its schedule or retention")
             .submits(repositories::update),
@@ -96,6 +103,9 @@ pub(super) fn image_routes() -> Vec<Route> {
         operation("create_image", "POST /3/images", WRITE)
             .summary("Download an image")
             .submits(images::create),
+        operation("get_image", "GET /3/images/{image_name}", READ_SOME)
+            .summary("Show an image")
+            .shows(images::show),
         operation("upload_image", "PUT /3/images/{image_name}", WRITE)
             .summary("Upload an ISO or a disk image")
             .answers(images::upload)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_client::views::InstanceView;
+use gantry_manifest::requests::instances::login_parameters;
 use gantry_model::config::AdminState;
 use gantry_model::opcodes::{
     Compression, InstanceClone, InstanceFailover, InstanceMigrate, InstanceMove, InstanceReboot,
@@ -69,12 +70,13 @@ pub(crate) async fn delete(call: Arc<Call>, _: NoBody) -> Opcodes {
     })
 }
 
-pub(crate) async fn reinstall(call: Arc<Call>, request: api::Reinstallation) -> Opcodes {
+pub(crate) async fn reinstall(call: Arc<Call>, mut request: api::Reinstallation) -> Opcodes {
+    login::hash_password(&call, &mut request.login).await?;
     one(InstanceReinstall {
         instance_name: call.instance_name()?,
         os_type: request.os,
         force_variant: false,
-        osparams: login::to_parameters(&call, request.login).await?,
+        osparams: login_parameters(request.login)?,
         osparams_private: Default::default(),
         osparams_secret: Default::default(),
         wipe_all_disks: false,
@@ -88,6 +90,8 @@ pub(crate) async fn migrate(call: Arc<Call>, request: api::Migration) -> Opcodes
     let is_stopped = instance.admin_state != AdminState::Up;
     if request.cleanup {
         one(InstanceMigrate { cleanup: true, target_node, ..InstanceMigrate::new(instance.name) })
+    } else if target_node.as_ref() == Some(&instance.pnode) {
+        Ok(Vec::new())
     } else if is_local(instance.disk_template) {
         let missing = || ApiError::invalid("/node", "it is required, because the disks are local");
         let replica = call.client.get_instance(call.key()).await?.replica;

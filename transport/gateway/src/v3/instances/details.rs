@@ -3,10 +3,13 @@
 use gantry_api as api;
 use gantry_client::wording::describe_pending_change;
 use gantry_client::wording::with_gantry_names;
+use gantry_manifest::requests::instances::{to_login, to_profile};
+use gantry_manifest::schema::SETTINGS_WITH_FIELDS;
+use gantry_model::config::AdminState;
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::InstanceSettings;
 use gantry_model::config::running::PendingChange;
-use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::Version;
 use gantry_model::params::{BackendParams, ParamKind, ParamSpec, ParameterSet as _};
 use gantry_model::params::{CDROM_PARAMS, CdMedium, ParamRef};
 use serde::Serialize;
@@ -35,8 +38,9 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Instance>> {
         CdMedium::Stored(name) | CdMedium::Location(name) => Some(name.to_owned()),
     };
     let all_settings = describe_settings(&details.settings);
-    let settings = all_settings.iter().filter(|setting| !setting.is_default);
-    let settings = settings.map(|setting| (setting.name.clone(), setting.value.clone())).collect();
+    let hypervisor =
+        parameters(details.hypervisor.specs(), &details.hvparams, &details.own_hvparams);
+    let backend = parameters(BackendParams::SPECS, &details.beparams, &details.own_beparams);
     let instance = api::Instance {
         disks: disk_items(&details),
         interfaces: interface_items(&details),
@@ -51,26 +55,31 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Instance>> {
         pending_changes: details.observed.pending_changes.iter().map(pending_change).collect(),
         notes: details.settings.notes,
         protected: details.settings.protected,
-        settings,
+        settings: own_values(&all_settings),
         all_settings,
-        hypervisor_parameters: parameters(
-            details.hypervisor.specs(),
-            &details.hvparams,
-            &details.own_hvparams,
-        ),
-        backend_parameters: parameters(
-            BackendParams::SPECS,
-            &details.beparams,
-            &details.own_beparams,
-        ),
+        hypervisor_parameters: own_values(&hypervisor),
+        all_hypervisor_parameters: hypervisor,
+        backend_parameters: own_values(&backend),
+        all_backend_parameters: backend,
+        profile: details.profile.map(to_profile),
+        login: to_login(&details.os, &details.osparams),
+        start: details.admin_state == AdminState::Up,
         os_parameters: details.osparams,
         last_backup: details.observed.last_backup.map(views::time),
         last_drill: details.observed.last_drill.map(views::time),
         created: views::time(details.ctime),
         modified: views::time(details.mtime),
     };
-    let version = format!("{}.{}.", instance.item.uuid, details.serial);
-    Ok(Json::with_etag_prefix(&call, &version, &instance))
+    Ok(Json::with_version(
+        &call,
+        Some(&Version::of_instance(details.uuid, details.serial)),
+        &instance,
+    ))
+}
+
+fn own_values(all: &[api::Parameter]) -> api::Parameters {
+    let own = all.iter().filter(|parameter| !parameter.is_default);
+    own.map(|parameter| (parameter.name.clone(), parameter.value.clone())).collect()
 }
 
 fn pending_change(change: &PendingChange) -> api::PendingChange {
@@ -82,7 +91,7 @@ fn pending_change(change: &PendingChange) -> api::PendingChange {
 fn describe_settings(settings: &InstanceSettings) -> Vec<api::Parameter> {
     let changed = settings.rows();
     let rows = settings.all_rows().into_iter();
-    rows.filter(|(name, _)| !["project", "notes", "protected"].contains(name))
+    rows.filter(|(name, _)| !SETTINGS_WITH_FIELDS.contains(name))
         .map(|(name, value)| api::Parameter {
             name: name.to_owned(),
             value,
@@ -91,12 +100,6 @@ fn describe_settings(settings: &InstanceSettings) -> Vec<api::Parameter> {
             choices: Vec::new(),
         })
         .collect()
-}
-
-/// Parses the UUID and the serial number in an instance's ETag.
-pub(crate) fn parse_etag(tag: &str) -> Option<(InstanceUuid, u64)> {
-    let mut parts = tag.trim().trim_start_matches("W/").strip_prefix('"')?.split('.');
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
 pub(super) fn is_local(template: DiskTemplate) -> bool {

@@ -221,6 +221,7 @@ fn select<'a>(call: &Call, rows: &'a [Arc<ListedInstance>]) -> ApiResult<Vec<&'a
     let status = call.choice::<api::InstanceStatus>("status")?;
     let node = call.text("node");
     let project = call.text("project");
+    let tag = call.text("tag");
     let rights = &call.caller.rights;
     let sees_all = rights.has(Right::Read);
     let selected = rows.iter().map(Arc::as_ref).filter(|row| {
@@ -228,6 +229,7 @@ fn select<'a>(call: &Call, rows: &'a [Arc<ListedInstance>]) -> ApiResult<Vec<&'a
             && status.is_none_or(|status| status == row.status())
             && node.is_none_or(|node| node == row.columns.pnode)
             && (project.is_none() || project == row.project())
+            && tag.is_none_or(|tag| row.columns.tags.iter().any(|other| other == tag))
             && words.iter().all(|word| row.matches(word))
     });
     Ok(selected.collect())

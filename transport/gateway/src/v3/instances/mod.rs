@@ -11,6 +11,6 @@ pub(crate) use self::actions::{
     clone, delete, fail_over, migrate, reboot, reinstall, rename, start, stop,
 };
 pub(crate) use self::create::{choose_template, create};
-pub(crate) use self::details::{parse_etag, show};
+pub(crate) use self::details::show;
 pub(crate) use self::list::{ListedInstance, list};
 pub(crate) use self::update::update;
