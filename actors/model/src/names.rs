@@ -159,6 +159,8 @@ names! {
     ReceiverName = "receiver name"
     /// Name of a project.
     ProjectName = "project name"
+    /// Name of a file that `gantry apply` reads. It stays the same if the file is renamed.
+    ManifestName = "manifest name"
 }
 
 /// The name of a secret: `authority/<fingerprint>` for the key of a CA, or

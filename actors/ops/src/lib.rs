@@ -64,11 +64,13 @@ use serde_json::Value;
 
 pub use self::cluster::renew_crypto::check_can_replace_ca;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
+pub use self::instance::batch_create::INSTANCES_TO_PLACE_MAX;
 pub use self::instance::create::inheritance::untrusted::find_harmless_private;
 pub(crate) use self::node::check_addresses;
 pub use self::node::{check_join_options, check_readd};
 use self::planned::PlannedUnit;
 pub use self::projects::check_member_request;
+pub use self::steps::allocator::risks::find_n_plus_one_failures;
 pub use self::steps::departures::choose_failover_targets;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
 

@@ -29,6 +29,7 @@ mod job;
 mod launch;
 mod local;
 mod lvmstrap;
+mod manifest;
 mod network;
 mod node;
 mod notification;

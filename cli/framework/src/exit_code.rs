@@ -12,6 +12,8 @@ impl ExitCode {
     pub const FAILURE: Self = Self(1);
     /// The command line is invalid, or the configuration is corrupt.
     pub const USAGE: Self = Self(2);
+    /// `gantry apply --check` has found differences.
+    pub const DRIFT: Self = Self(3);
     /// This host is not part of a cluster.
     pub const NOT_A_CLUSTER: Self = Self(5);
     /// The operation needs the master, and none is available.
@@ -35,6 +37,7 @@ impl From<CommandErrorKind> for ExitCode {
             | CommandErrorKind::Interrupted
             | CommandErrorKind::BrokenPipe => Self::FAILURE,
             CommandErrorKind::Usage | CommandErrorKind::CorruptConfiguration => Self::USAGE,
+            CommandErrorKind::Drift => Self::DRIFT,
             CommandErrorKind::NotACluster => Self::NOT_A_CLUSTER,
             CommandErrorKind::NotMaster => Self::NOT_MASTER,
             CommandErrorKind::NodeSetup => Self::NODE_SETUP,

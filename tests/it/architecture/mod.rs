@@ -169,6 +169,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "gantry-commands",
         &[
+            "gantry-api",
+            "gantry-manifest",
             "gantry-model",
             "gantry-client",
             "gantry-framework",

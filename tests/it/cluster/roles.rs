@@ -69,6 +69,8 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     let entries = [
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
+        entry::<gantry_model::messages::PlanApply>(&to),
+        entry::<gantry_model::messages::QueryConfiguration>(&to),
         entry::<gantry_model::messages::QueryVersion>(&to),
         entry::<QueryTable>(&to),
         entry::<gantry_model::messages::GetInstances>(&to),

@@ -15,6 +15,7 @@ mod images;
 mod instance_changes;
 mod instances;
 mod jobs;
+mod manifest;
 mod networks;
 mod nodes;
 mod notifications;
@@ -56,6 +57,9 @@ pub use self::instances::{
 pub use self::jobs::{
     Canceled, Created, CreatedKind, Failure, Job, JobItem, JobStatus, LogLine, NewJob, Op, Step,
     StepStatus, Submitted,
+};
+pub use self::manifest::{
+    BackupSchedule, Manifest, ManifestAction, ManifestChange, ManifestPlan, NPlusOne, QuotaEffect,
 };
 pub use self::networks::{
     Connection, Direction, Forward, LinkMode, Network, NetworkPatch, NewConnection, NewForward,

@@ -54,6 +54,7 @@ pub enum WorkflowKind {
     PowerOn,
     Adoption,
     HandBack,
+    Apply,
 }
 
 /// `succeeded`, `failed` and `aborted` are final.

@@ -24,7 +24,7 @@ use crate::v3::content::{Accepted, Answer as _, Json};
 use crate::v3::{names, views};
 
 /// Marks a job of a user without the right `write`, for job filters. The text is the project.
-const TENANT_SOURCE: &str = "gantry:tenant";
+pub(crate) const TENANT_SOURCE: &str = "gantry:tenant";
 
 /// The fields that a user without write access may set. Hypervisor parameters would give that user
 /// control of the node, and `force` could lose data.

@@ -33,3 +33,14 @@ pub fn name_parameters(definitions: &mut Map<String, Value>, value_type: &Value)
         }
     }
 }
+
+/// The JSON Schema of a manifest, for editors.
+#[must_use]
+pub fn manifest_schema() -> Value {
+    let mut schema = Value::from(schemars::schema_for!(gantry_api::Manifest));
+    if let Some(definitions) = schema["$defs"].as_object_mut() {
+        // YAML needs no quotes around `true` or `10`.
+        name_parameters(definitions, &json!(["string", "number", "boolean"]));
+    }
+    schema
+}

@@ -7,6 +7,7 @@
 mod changed_rows;
 mod cluster;
 mod column;
+mod configuration;
 mod filter;
 mod group;
 mod instance;
@@ -23,6 +24,7 @@ mod tags;
 
 pub use self::changed_rows::{TableSources, changed_rows};
 pub use self::column::{LiveData, Names};
+pub use self::configuration::query_configuration;
 pub use self::filter::{CompareAs, CompiledFilter, FilterField};
 pub use self::instance::{
     InstanceProblems, console_info, disconnected_instances, down_instances, get_instances,

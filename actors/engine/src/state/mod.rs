@@ -23,6 +23,7 @@ pub mod level;
 mod networks;
 pub(crate) mod nodes;
 mod notifications;
+mod provenance;
 mod recovery;
 mod requests;
 mod versions;
@@ -52,11 +53,12 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName, RepositoryName, SecretName};
 use gantry_model::notifications::Notifications;
+use gantry_model::objects::ObjectRef;
 use gantry_model::params::PrivateParams;
 use gantry_model::tasks::{InstanceTask, RepositoryTasks};
 use gantry_model::transitions::{GuestHistory, Transition};
 use gantry_model::units::Timestamp;
-use gantry_model::workflows::WorkflowRecord;
+use gantry_model::workflows::{Provenance, WorkflowRecord};
 use gantry_wire::{CodecError, RequestId};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -224,6 +226,9 @@ pub struct ClusterState {
     /// The unfinished workflows, and the last finished ones of each kind.
     #[cfg_attr(feature = "schema", schemars(with = "Map<WorkflowId, WorkflowRecord>"))]
     pub workflows: OrdMap<WorkflowId, Arc<WorkflowRecord>>,
+    /// What `gantry apply` has created, and may therefore prune.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<String, Provenance>"))]
+    pub provenance: OrdMap<ObjectRef, Arc<Provenance>>,
     /// The most recently assigned workflow id.
     pub last_workflow: WorkflowId,
     /// Derived from `instances`. Read it through [`nodes::memory::MemoryReservations`].

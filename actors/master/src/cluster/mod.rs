@@ -55,11 +55,11 @@ use gantry_model::messages::{
     AnnounceAbsence, ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew,
     CertificateRevoke, ChangeAdoption, ChangeJobPriority, ChangeQueue, ChangeSanLock,
     ClusterKeyFetch, ConfirmMaster, ConfirmStep, ExportState, GetInstances, HandOver,
-    ImportObjects, Join, LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob,
-    QueryCertificates, QueryCluster, QueryClusterInventory, QueryEvents, QueryFields, QueryHealth,
-    QueryHistory, QueryJobs, QueryRevocationList, QueryTable, QueryTrust, QueryVersion, RenewLease,
-    Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason,
-    job_path,
+    ImportObjects, Join, LocksGranted, MasterFailover, Merge, PauseWatcher, PlanApply, PlanJob,
+    QueryCertificates, QueryCluster, QueryClusterInventory, QueryConfiguration, QueryEvents,
+    QueryFields, QueryHealth, QueryHistory, QueryJobs, QueryRevocationList, QueryTable, QueryTrust,
+    QueryVersion, RenewLease, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs,
+    TokenIssue, WaitJob, WaitReason, job_path,
 };
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
@@ -312,6 +312,8 @@ impl Actor for ClusterActor {
         Protocol::new()
             .on::<SubmitJobs>()
             .on::<PlanJob>()
+            .on::<PlanApply>()
+            .on::<QueryConfiguration>()
             .on::<QueryVersion>()
             .on::<QueryTable>()
             .on::<GetInstances>()

@@ -1,5 +1,7 @@
 //! Computes the locks, nodes, steps and changes of a job without running it (`--plan`).
 
+mod manifest;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -116,26 +118,36 @@ impl Planner<'_> {
         op: Arc<OpCode>,
         state: Arc<ClusterState>,
     ) -> Result<(OpPlan, ClusterState), Fault> {
-        let ask = |op: &OpCode, state: &ClusterState| {
-            Ok((plan_locks(op, state)?, gantry_ops::facts(op, state)?))
+        let facts = self.gather(&op, &state).await?;
+        let build = move |op: &OpCode, state: &ClusterState| {
+            build_op_plan(op, state, &facts, plan_locks(op, state)?)
         };
-        let (locks, queries) = self.compute(&op, &state, ask).await?;
+        self.compute(&op, &state, build).await
+    }
+
+    /// Asks the nodes what an opcode needs to know.
+    async fn gather(&self, op: &Arc<OpCode>, state: &Arc<ClusterState>) -> Result<Facts, Fault> {
+        // The locks come first, as in a job, so that an unknown object gets the same error.
+        let ask = |op: &OpCode, state: &ClusterState| {
+            plan_locks(op, state).and_then(|_| gantry_ops::facts(op, state))
+        };
+        let queries = self.compute(op, state, ask).await?;
         let (stubbed, queries) = stub_side_effects(queries);
         check_queries(&queries, &self.current, self.may_submit)?;
         let mut facts = gather_facts(self.context.clone(), queries).await;
         facts.answers.extend(stubbed);
-        for _ in 0..gantry_ops::more_rounds(&op) {
+        for _ in 0..gantry_ops::more_rounds(op) {
             let known = facts.clone();
             let ask_more = move |op: &OpCode, state: &ClusterState| {
                 Ok(gantry_ops::more_facts(op, state, &known))
             };
-            let more = self.compute(&op, &state, ask_more).await?;
+            let more = self.compute(op, state, ask_more).await?;
             let mut from_client = more.clone();
             from_client.retain(|(_, query)| !is_about_running_guest(query, &facts));
             check_queries(&from_client, &self.current, self.may_submit)?;
             facts = extend_facts(self.context.clone(), more, facts).await;
         }
-        self.compute(&op, &state, move |op, state| build_op_plan(op, state, &facts, locks)).await
+        Ok(facts)
     }
 
     /// Calls the logical unit on the query pool, so that the cluster actor is not blocked.

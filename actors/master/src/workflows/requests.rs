@@ -211,7 +211,9 @@ impl Handler<QueryWorkflow> for WorkflowActor {
         _ctx: &mut Context<Self>,
     ) {
         let record = read_record(&self.driver.context, message.workflow);
-        reply.send(record.map(Arc::unwrap_or_clone));
+        let mut record = record.map(Arc::unwrap_or_clone);
+        record.iter_mut().for_each(WorkflowRecord::drop_work);
+        reply.send(record);
     }
 }
 

@@ -85,7 +85,10 @@ pub use node::{
 pub use notifications::{
     DELIVERY_TIMEOUT, NotificationStatus, QueryNotifications, ReceiverStatus, TestReceiver,
 };
-pub use objects::QueryVersion;
+pub use objects::{
+    ApplyPlan, ChangePlan, Configuration, InstanceScope, PlanApply, QueryConfiguration,
+    QueryVersion, QuotaEffect,
+};
 pub use replicas::{ReplicaReportAck, ReplicaVerdict, ReportReplicas};
 pub use repositories::{QueryBackupResults, QueryRepositories};
 pub use shell::{FILE_CHUNK_BYTES, PutFile, RunOnce, RunProgress, RunShell, RunState};

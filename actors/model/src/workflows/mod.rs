@@ -1,5 +1,6 @@
 //! Workflows: operations of many jobs, which the master drives and records in the log.
 
+mod apply;
 mod departures;
 mod handover;
 mod moves;
@@ -10,6 +11,10 @@ mod repair;
 mod rolling;
 mod spec;
 
+pub use apply::{
+    APPLY_CHANGES_MAX, ApplyProgress, ApplySpec, ApplyStage, ChangeAction, ManifestId,
+    ObjectChange, Provenance, Work,
+};
 pub use departures::{
     Departure, DepartureRules, DisplacedGuest, GuestMove, MoveMethod, PlannedDeparture, StopPolicy,
 };

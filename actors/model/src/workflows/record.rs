@@ -13,7 +13,8 @@ use crate::names::NodeName;
 use crate::reasons::Reason;
 use crate::units::Timestamp;
 
-/// Everything that the cluster knows about a workflow. Readers may see all of it.
+/// Everything that the cluster knows about a workflow. Readers may see all of it after
+/// [`Self::drop_work`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkflowRecord {
@@ -49,6 +50,13 @@ impl WorkflowRecord {
     #[must_use]
     pub fn log_serial(&self) -> u64 {
         self.log.last().map_or(0, |entry| entry.serial)
+    }
+
+    /// Drops what only the steps need, if that is large or confidential.
+    pub fn drop_work(&mut self) {
+        if let WorkflowSpec::Apply(spec) = self.spec.as_ref() {
+            self.spec = Arc::new(WorkflowSpec::Apply(spec.without_work()));
+        }
     }
 
     /// What lists show of the workflow.

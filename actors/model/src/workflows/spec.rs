@@ -4,9 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::handover::HandoverProgress;
 use super::{
-    MaintenanceDirection, MovePlan, MoveProgress, NodeMaintenanceProgress, NodeMaintenanceSpec,
-    PlannedDeparture, PowerDirection, PowerPreview, PowerProgress, PowerSpec, RepairPreview,
-    RepairProgress, RepairSpec, RollingPreview, RollingProgress, RollingSpec, RollingStep,
+    ApplyProgress, ApplySpec, MaintenanceDirection, MovePlan, MoveProgress,
+    NodeMaintenanceProgress, NodeMaintenanceSpec, PlannedDeparture, PowerDirection, PowerPreview,
+    PowerProgress, PowerSpec, RepairPreview, RepairProgress, RepairSpec, RollingPreview,
+    RollingProgress, RollingSpec, RollingStep,
 };
 use crate::config::adoption::GuestOwner;
 
@@ -22,6 +23,7 @@ pub enum WorkflowSpec {
     Power(PowerSpec),
     /// Gives all instances to this owner.
     Handover(GuestOwner),
+    Apply(ApplySpec),
 }
 
 impl WorkflowSpec {
@@ -44,6 +46,7 @@ impl WorkflowSpec {
             Self::Power(_) => WorkflowKind::PowerOn,
             Self::Handover(GuestOwner::Gantry) => WorkflowKind::Adoption,
             Self::Handover(GuestOwner::Ganeti) => WorkflowKind::HandBack,
+            Self::Apply(_) => WorkflowKind::Apply,
         }
     }
 
@@ -62,6 +65,10 @@ impl WorkflowSpec {
             Self::Repair(_) => WorkflowProgress::Repair(RepairProgress::default()),
             Self::Power(_) => WorkflowProgress::Power(PowerProgress::default()),
             Self::Handover(_) => WorkflowProgress::Handover(HandoverProgress::default()),
+            Self::Apply(spec) => WorkflowProgress::Apply(ApplyProgress {
+                n_started: 0,
+                n_changes: spec.changes.len(),
+            }),
         }
     }
 
@@ -79,6 +86,12 @@ impl WorkflowSpec {
             _ if other.is_power_off() => true,
             // What a power-off has paused must not keep the machines from coming back.
             (Self::Power(_), _) => false,
+            (Self::Apply(ours), Self::Apply(theirs)) => match &ours.manifest.project {
+                Some(_) => ours.manifest.project == theirs.manifest.project,
+                None => ours.manifest == theirs.manifest,
+            },
+            // Its jobs are those that users may submit at any time.
+            (Self::Apply(_), _) | (_, Self::Apply(_)) => false,
             (Self::Moves(ours), Self::Moves(theirs)) => !ours.nodes().is_disjoint(&theirs.nodes()),
             (Self::Repair(_), Self::Repair(_)) => true,
             // A node may fail at any time, so repairs neither wait for others nor hold them up.
@@ -106,6 +119,7 @@ pub enum WorkflowProgress {
     Repair(RepairProgress),
     Power(PowerProgress),
     Handover(HandoverProgress),
+    Apply(ApplyProgress),
 }
 
 impl WorkflowProgress {
@@ -130,6 +144,9 @@ impl WorkflowProgress {
             Self::Repair(progress) => format!("{} instance(s) not healthy", progress.states.len()),
             Self::Power(progress) => format!("{} machine(s) switched", progress.switched.len()),
             Self::Handover(progress) => format!("{} instance(s) handed over", progress.n_done),
+            Self::Apply(progress) => {
+                format!("{} of {} changes started", progress.n_started, progress.n_changes)
+            }
         }
     }
 }
@@ -176,6 +193,8 @@ pub enum WorkflowKind {
     Adoption,
     /// `gantry adopt hand-back`.
     HandBack,
+    /// `gantry apply`.
+    Apply,
 }
 
 impl WorkflowKind {
@@ -194,6 +213,7 @@ impl WorkflowKind {
             Self::PowerOn => "power-on",
             Self::Adoption => "adoption",
             Self::HandBack => "hand-back",
+            Self::Apply => "apply",
         }
     }
 }

@@ -24,7 +24,7 @@ const INSTANCES_MAX: usize = 1_000;
 
 /// The maximum size of a batch that needs placement. A higher limit would stall the master while it
 /// computes the placement.
-const INSTANCES_TO_PLACE_MAX: usize = 200;
+pub const INSTANCES_TO_PLACE_MAX: usize = 200;
 
 /// The creation jobs, and which instances could be placed.
 #[derive(Default, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Logical units for instances.
 
-mod batch_create;
+pub(crate) mod batch_create;
 mod change_group;
 pub(crate) mod checks;
 mod console;

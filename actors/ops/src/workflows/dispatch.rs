@@ -9,7 +9,7 @@ use gantry_model::workflows::{
 };
 
 use super::action::{Action, IDLE_WAIT, POLL_INTERVAL, StepInput, StepRequest};
-use super::{handover, moves, node_maintenance, power, repair, rolling};
+use super::{apply, handover, moves, node_maintenance, power, repair, rolling};
 
 /// How long a client can still claim a workflow whose start was not answered. This is longer than a
 /// client retries. With a higher value, a workflow that its user has given up on blocks others.
@@ -33,6 +33,7 @@ pub fn check(spec: &WorkflowSpec, state: &ClusterState) -> Result<(), Fault> {
         WorkflowSpec::Repair(spec) => repair::check(spec),
         WorkflowSpec::Power(spec) => power::check(spec, state),
         WorkflowSpec::Handover(_) => crate::adoption::require_trial(state),
+        WorkflowSpec::Apply(spec) => apply::check_apply(spec),
     }
 }
 
@@ -43,6 +44,7 @@ pub fn preview_request(spec: &WorkflowSpec, state: &ClusterState) -> Option<Step
         WorkflowSpec::Moves(_)
         | WorkflowSpec::NodeMaintenance(_)
         | WorkflowSpec::Power(_)
+        | WorkflowSpec::Apply(_)
         | WorkflowSpec::Handover(_) => None,
         WorkflowSpec::Rolling(_) => Some(StepRequest::Health),
         WorkflowSpec::Repair(_) => repair::find_request(state),
@@ -68,6 +70,9 @@ pub fn preview(spec: &WorkflowSpec, input: &StepInput) -> Result<WorkflowPreview
         }
         WorkflowSpec::Repair(spec) => WorkflowPreview::Repair(repair::preview(spec, input)),
         WorkflowSpec::Power(spec) => WorkflowPreview::Power(power::preview(spec, input)),
+        WorkflowSpec::Apply(_) => {
+            return Err(crate::wrong_input("the plan of a manifest has a request of its own"));
+        }
         WorkflowSpec::Handover(owner) => {
             WorkflowPreview::Handover(input.state.instances_not_with(*owner))
         }
@@ -98,6 +103,9 @@ pub fn step(record: &WorkflowRecord, input: &StepInput) -> Action {
         }
         (WorkflowSpec::Handover(owner), WorkflowProgress::Handover(progress)) => {
             handover::step(record, *owner, progress, input)
+        }
+        (WorkflowSpec::Apply(spec), WorkflowProgress::Apply(progress)) => {
+            apply::step(record, spec, *progress, input)
         }
         _ => {
             let problem = WorkflowProblem::new("its progress belongs to another kind of workflow")

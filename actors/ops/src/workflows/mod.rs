@@ -5,6 +5,7 @@
 //! continue from the record alone.
 
 mod action;
+mod apply;
 mod dispatch;
 mod emptying;
 mod handover;
@@ -17,6 +18,7 @@ mod reporting;
 mod rolling;
 
 pub use action::{Action, Answer, NodeRun, RunAnswer, StepInput, StepRequest};
+pub use apply::{check_apply, project_accounts};
 pub use dispatch::{check, preview, preview_request, step};
 pub(crate) use repair::find_repair_problem;
 pub use rolling::{check_continuation, other_commands_fault};

@@ -5,12 +5,14 @@ use gantry_framework::error::CommandError;
 
 use crate::instance::gantry::{create, delete, list, migrate, set, show, show_snapshot, stop};
 use crate::top::status;
-use crate::{job, node, storage};
+use crate::{job, manifest, node, storage};
 
 /// Each is named by its noun and verb, and takes the place of a shared command with that name.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum GantryOnlyCommand {
     Status(status::Args),
+    Apply(manifest::apply::Args),
+    Export(manifest::export::Args),
     #[command(name = "instance create")]
     Create(Box<create::Args>),
     #[command(name = "instance list")]
@@ -41,6 +43,8 @@ impl GantryOnlyCommand {
     pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self {
             Self::Status(args) => status::run(ctx, args).await,
+            Self::Apply(args) => manifest::apply::run(ctx, args).await,
+            Self::Export(args) => manifest::export::run(ctx, args).await,
             Self::Create(args) => create::run(ctx, *args).await,
             Self::List(args) => list::run(ctx, args).await,
             Self::Show(args) => show::run(ctx, args).await,
@@ -59,6 +63,8 @@ impl GantryOnlyCommand {
     pub(crate) fn noun(&self) -> &'static str {
         match self {
             Self::Status(_) => "status",
+            Self::Apply(_) => "apply",
+            Self::Export(_) => "export",
             Self::ShowNode(_) => "node",
             Self::ShowJob(_) => "job",
             Self::AttachStorage(_) => "storage",

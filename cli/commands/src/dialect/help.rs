@@ -13,6 +13,7 @@ const OVERVIEW: &[(&str, &[&str])] = &[
     ("Get started", &["launch", "ssh", "status", "doctor"]),
     ("Guests", &["instance", "snapshot", "backup", "image", "network", "firewall"]),
     ("Cluster", &["cluster", "node", "storage", "repository", "job", "history"]),
+    ("As code", &["apply", "export"]),
     ("Access", &["user", "project", "token"]),
 ];
 

@@ -32,6 +32,8 @@ pub enum CommandErrorKind {
     Usage,
     /// The subcommand is missing or unknown.
     NoSubcommand,
+    /// The cluster differs from a manifest.
+    Drift,
     /// The state on disk is damaged.
     CorruptConfiguration,
     /// This host is not part of a cluster.

@@ -18,6 +18,7 @@ pub(crate) mod images;
 pub(crate) mod input;
 pub(crate) mod instances;
 pub(crate) mod jobs;
+pub(crate) mod manifests;
 pub(crate) mod names;
 pub(crate) mod networks;
 pub(crate) mod nodes;

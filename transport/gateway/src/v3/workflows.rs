@@ -13,6 +13,7 @@ use gantry_model::workflows::{
 };
 use serde_json::{Value, json};
 
+use crate::auth::rights::Right;
 use crate::call::Call;
 use crate::response::{ApiError, ApiResult};
 use crate::submit;
@@ -30,7 +31,24 @@ pub(crate) async fn list(call: Call) -> ApiResult<JsonList<api::WorkflowItem>> {
 }
 
 pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Workflow>> {
-    respond_with(&call, workflow_id(&call)?).await
+    respond_with(&call, find_own(&call, Right::Read).await?).await
+}
+
+/// Returns the workflow in the path. Without `level` for the cluster, a user has only those that
+/// apply a member's manifest to a project in which the user has that level, or is a manager.
+async fn find_own(call: &Call, level: Right) -> ApiResult<WorkflowId> {
+    let id = workflow_id(call)?;
+    if call.caller.rights.has(level) {
+        return Ok(id);
+    }
+    let record = call.client.query_workflow(id).await?;
+    let project = record.job_defaults.origin.project();
+    let membership =
+        project.and_then(|name| call.caller.rights.membership(name, level.min(Right::Manage)));
+    match membership {
+        Some(membership) if membership.project_created <= record.started => Ok(id),
+        _ => Err(ApiError::not_found(format!("workflow {id} does not exist"))),
+    }
 }
 
 pub(crate) async fn balance(call: Call, request: api::Balancing) -> ApiResult<Json<api::Workflow>> {
@@ -160,7 +178,8 @@ pub(crate) async fn resume(call: Call) -> ApiResult<()> {
 }
 
 pub(crate) async fn abort(call: Call) -> ApiResult<()> {
-    let abort = call.client.abort_workflow(workflow_id(&call)?, AbortMode::Orderly);
+    let abort =
+        call.client.abort_workflow(find_own(&call, Right::Write).await?, AbortMode::Orderly);
     run_at_once(&call, Value::Null, abort).await
 }
 
@@ -210,6 +229,7 @@ fn to_item(summary: WorkflowSummary) -> api::WorkflowItem {
             WorkflowKind::PowerOn => api::WorkflowKind::PowerOn,
             WorkflowKind::Adoption => api::WorkflowKind::Adoption,
             WorkflowKind::HandBack => api::WorkflowKind::HandBack,
+            WorkflowKind::Apply => api::WorkflowKind::Apply,
         },
         status: match summary.status {
             WorkflowStatus::Starting => api::WorkflowStatus::Starting,

@@ -5,10 +5,12 @@ use gantry_model::config::cloud_init::{CloudInit, SSH_KEYS, USER_DATA};
 use gantry_model::config::images::{IMAGE_OS, image_name_of};
 use gantry_model::config::{DiskTemplate, NICS_MAX, SettingChanges};
 use gantry_model::names::{ImageName, InstanceName, ProjectName};
-use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceSetParams, OpRequest};
+use gantry_model::opcodes::{
+    DiskRequest, InstanceCreate, InstanceRemove, InstanceSetParams, OpRequest,
+};
 use gantry_model::params::{BackendOverrides, CDROM_PARAMS, EMPTY_DRIVE, GuestProfile};
 use gantry_model::tags::TagObject;
-use gantry_model::units::MiB;
+use gantry_model::units::{MiB, Millis, Seconds};
 
 use super::devices::nic_request;
 use super::{Defaults, tag_changes};
@@ -158,6 +160,13 @@ pub fn update(patch: api::InstancePatch, current: &Current) -> Result<Vec<OpRequ
         _ => {}
     }
     Ok(ops)
+}
+
+/// The opcode that deletes an instance. Its guest gets no time to shut down, because its disks are
+/// removed anyway.
+#[must_use]
+pub fn delete(name: InstanceName) -> InstanceRemove {
+    InstanceRemove { shutdown_timeout: Seconds(Millis(0)), ..InstanceRemove::new(name) }
 }
 
 /// The hypervisor parameter that puts an ISO into the first drive, or empties it.

@@ -39,6 +39,7 @@ impl ClusterState {
             changed.track_replicas(self, delta, at);
             changed.track_writers(delta);
             changed.update_allowances(self, delta);
+            changed.update_provenance(self, delta);
         }
         changed.maintain_private_networks(self, deltas, at)?;
         *self = changed;

@@ -77,6 +77,15 @@ impl ClusterState {
         Ok(())
     }
 
+    /// How many more jobs of this origin the queue takes now.
+    #[must_use]
+    pub fn free_places_in_queue(&self, origin: &Origin) -> usize {
+        let n_free = UNFINISHED_JOBS_MAX.saturating_sub(self.unfinished.len());
+        let Origin::Tenant { name, .. } = origin else { return n_free };
+        let limit = self.cluster.as_ref().map_or(0, |cluster| cluster.max_jobs_per_user as usize);
+        n_free.min(limit.saturating_sub(self.n_unfinished_of(&Submitter::Tenant(name.clone()))))
+    }
+
     fn n_unfinished_of(&self, submitter: &Submitter) -> usize {
         let jobs = self.unfinished.iter().filter_map(|id| self.jobs.get(id));
         jobs.filter(|job| {

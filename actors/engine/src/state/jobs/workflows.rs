@@ -228,9 +228,15 @@ impl ClusterState {
         self.check_active()?;
         self.check_workflow_conflicts(spec)?;
         let unfinished = self.workflows.values().filter(|record| !record.status.is_final());
-        if unfinished.count() >= UNFINISHED_WORKFLOWS_MAX {
-            let text = format!("{UNFINISHED_WORKFLOWS_MAX} workflows are unfinished; abort some");
+        let n_unfinished = unfinished.count();
+        // Members can apply manifests, and must leave room for the maintenance of nodes.
+        let is_apply = spec.kind() == WorkflowKind::Apply;
+        if n_unfinished >= UNFINISHED_WORKFLOWS_MAX / if is_apply { 2 } else { 1 } {
+            let text = format!("{n_unfinished} workflows are unfinished; abort some");
             return refuse(FaultCode::InsufficientResources, text);
+        }
+        if let WorkflowSpec::Apply(spec) = spec.as_ref() {
+            spec.expected.iter().try_for_each(|expected| self.check_expectation(expected))?;
         }
         self.last_workflow = self.last_workflow.next();
         self.store_workflow(WorkflowRecord {
@@ -289,6 +295,9 @@ impl ClusterState {
     ) -> Result<(), Fault> {
         if !step.deltas.is_empty() {
             self.change_config(&step.deltas, at)?;
+            if let WorkflowSpec::Apply(spec) = record.spec.as_ref() {
+                self.record_new_projects(spec, &step.deltas);
+            }
         }
         if let Some(progress) = &step.progress {
             record.progress = progress.clone();
@@ -308,6 +317,7 @@ impl ClusterState {
         }
         if record.status.is_final() {
             record.ended = Some(at);
+            record.drop_work();
             self.secrets.remove(&SecretName::workflow_commands(record.request));
             self.forget_old_workflows(record.spec.kind());
         }
@@ -362,7 +372,7 @@ impl ClusterState {
             Some((record.id, index))
         });
         let Some((workflow, index)) = found else { return };
-        let Some(job) = self.jobs.get(&id) else { return };
+        let Some(job) = self.jobs.get(&id).cloned() else { return };
         let error = (job.status() != JobStatus::Success).then(|| {
             let fault = job.ops.iter().find_map(|op| op.fault.as_ref());
             truncate(&fault.map_or_else(|| job.status().to_string(), Fault::one_line))
@@ -370,6 +380,11 @@ impl ClusterState {
         let result = job.ops.last().and_then(|op| op.result.clone()).unwrap_or_default();
         if let Some(record) = self.workflows.get_mut(&workflow) {
             Arc::make_mut(record).jobs[index].outcome = Some(JobOutcome { at, error, result });
+        }
+        if let Some(record) = self.workflows.get(&workflow).cloned()
+            && let WorkflowSpec::Apply(spec) = record.spec.as_ref()
+        {
+            self.record_provenance(spec, &record.jobs[index].subject, &job);
         }
     }
 
@@ -460,6 +475,7 @@ fn complete_job(record: &WorkflowRecord, job: &StepJob, at: Timestamp) -> NewJob
             Origin::Repair { .. } => {
                 Origin::Repair { user: defaults.origin.user().map(str::to_owned) }
             }
+            _ if matches!(defaults.origin, Origin::Tenant { .. }) => defaults.origin.clone(),
             // A client cannot pose as the master through a workflow.
             _ => Origin::from_user(defaults.origin.user()),
         };

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::steps::guest;
+use gantry_engine::query::ObservedState;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, Defaults, NodeGroup};
+use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::rpc::report::NodeInfo;
 use gantry_placement::cluster::{
@@ -51,4 +54,18 @@ pub(crate) fn find_risks<'a>(
         }
     }
     Ok(by_node)
+}
+
+/// Returns the names of the nodes whose guests could not all restart elsewhere, as `verify` would.
+///
+/// # Errors
+/// `WrongState` if the cluster cannot be described to the allocator.
+pub fn find_n_plus_one_failures(
+    state: &ClusterState,
+    observed: &ObservedState,
+) -> Result<Vec<String>, Fault> {
+    let info_of = |node| Some(&observed.node(node).filter(|report| report.connected)?.info);
+    let risks = find_risks(guest::cluster(state)?, state, &info_of, &|_| true);
+    let failing = risks.map_err(crate::wrong_state)?.into_iter();
+    Ok(failing.filter(|(_, risk)| risk.fails_n_plus_one).map(|(node, _)| node).collect())
 }

@@ -1,6 +1,8 @@
 //! The routes for the cluster, its jobs and its workflows.
 
-use super::{AFTER, LIMIT, LOGIN, PERIOD, PLAN, READ, READ_SOME, WRITE, choice, operation};
+use super::{
+    AFTER, LIMIT, LOGIN, MANAGE_SOME, PERIOD, PLAN, READ, READ_SOME, WRITE, choice, operation,
+};
 use crate::routes::{Argument, ArgumentKind, REASON, Route, argument};
 use crate::v3::content::Content;
 use crate::v3::{cluster, events, health, history, jobs, notifications, openapi, usage, workflows};
@@ -87,7 +89,7 @@ pub(super) fn workflow_routes() -> Vec<Route> {
             .summary("Reboot nodes in turn")
             .takes_body(workflows::reboot)
             .with_arguments(&[REASON]),
-        operation("get_workflow", "GET /3/workflows/{workflow_id}", READ)
+        operation("get_workflow", "GET /3/workflows/{workflow_id}", READ_SOME)
             .summary("Show a workflow")
             .answers(workflows::show),
         operation("pause_workflow", "POST /3/workflows/{workflow_id}/pause", WRITE)
@@ -96,7 +98,7 @@ pub(super) fn workflow_routes() -> Vec<Route> {
         operation("resume_workflow", "POST /3/workflows/{workflow_id}/resume", WRITE)
             .summary("Resume a workflow")
             .answers(workflows::resume),
-        operation("abort_workflow", "POST /3/workflows/{workflow_id}/abort", WRITE)
+        operation("abort_workflow", "POST /3/workflows/{workflow_id}/abort", MANAGE_SOME)
             .summary("Abort a workflow")
             .answers(workflows::abort),
     ]

@@ -3,6 +3,7 @@
 mod accounts;
 mod cluster;
 mod instances;
+mod manifests;
 mod nodes;
 mod storage;
 
@@ -62,6 +63,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         ("groups", nodes::group_routes()),
         ("networks", nodes::network_routes()),
         ("firewall", nodes::firewall_routes()),
+        ("manifests", manifests::routes()),
     ];
     by_tag
         .into_iter()

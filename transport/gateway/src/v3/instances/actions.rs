@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use gantry_api as api;
 use gantry_client::views::InstanceView;
-use gantry_manifest::requests::instances::login_parameters;
+use gantry_manifest::requests::instances::{self, login_parameters};
 use gantry_model::config::AdminState;
 use gantry_model::opcodes::{
     Compression, InstanceClone, InstanceFailover, InstanceMigrate, InstanceMove, InstanceReboot,
-    InstanceReinstall, InstanceRemove, InstanceRename, InstanceShutdown, InstanceStartup,
-    RebootType, SHUTDOWN_TIMEOUT,
+    InstanceReinstall, InstanceRename, InstanceShutdown, InstanceStartup, RebootType,
+    SHUTDOWN_TIMEOUT,
 };
 use gantry_model::params::ParamValue;
 use gantry_model::units::{Millis, Seconds};
@@ -62,12 +62,8 @@ fn shutdown_timeout(call: &Call, stop: &api::Stop) -> ApiResult<Seconds> {
     Ok(Seconds(Millis(u64::from(seconds) * 1_000)))
 }
 
-/// The guest gets no time to shut down, because its disks are removed anyway.
 pub(crate) async fn delete(call: Arc<Call>, _: NoBody) -> Opcodes {
-    one(InstanceRemove {
-        shutdown_timeout: Seconds(Millis(0)),
-        ..InstanceRemove::new(call.instance_name()?)
-    })
+    one(instances::delete(call.instance_name()?))
 }
 
 pub(crate) async fn reinstall(call: Arc<Call>, mut request: api::Reinstallation) -> Opcodes {
