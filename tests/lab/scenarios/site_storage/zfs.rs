@@ -117,7 +117,7 @@ fn a_missing_full_or_degraded_pool_is_named() {
     let used = lab1.run("zfs list -Hpo used tank/gantry").last_number(r"(\d+)");
     lab1.run(&format!("zfs set quota={} tank/gantry", used + (16 << 20)));
     lab1.run("zfs create -s -V 64M tank/gantry/x; zvol_wait");
-    lab1.assert_fails("dd if=/dev/urandom of=/dev/zvol/tank/gantry/x bs=1M oflag=sync", "error");
+    lab1.assert_fails("dd if=/dev/urandom of=/dev/zvol/tank/gantry/x bs=64K oflag=direct", "error");
     lab1.wait_for("gantry instance info web1", "it is paused");
     lab1.run(VERIFY).assert_matches("ERROR: node lab1.example: ZFS pool tank is full");
     lab1.assert_fails(&format!("{ADD_EMPTY} -s 4M web2"), "not enough space in ZFS pool tank");
