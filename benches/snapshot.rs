@@ -196,6 +196,7 @@ fn add_instance_delta(number: usize) -> anyhow::Result<ConfigDelta> {
         tags: Vec::new(),
         network_port: None,
         machine: Default::default(),
+        deleted: None,
         profile: None,
         forthcoming: None,
     })))

@@ -91,7 +91,7 @@ class Api(ClusterTestCase):
 
     def test_a_repeated_creation_or_removal_gets_the_job_that_has_done_it(self):
         for request in [("POST /3/instances", {"name": "once", "memory_mib": 32}), ("DELETE /3/instances/once",)]:
-            first, second = (self.api.run_job(*request, headers={"Idempotency-Key": "a"})["id"] for _ in range(2))
+            first, second = (self.api.run_job(*request, headers={"Idempotency-Key": request[0]})["id"] for _ in range(2))
             self.assertEqual(first, second)
             self.assertIn(self.api.call(*request, headers={"Idempotency-Key": "b"}).status, [404, 409])
 

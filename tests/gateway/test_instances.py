@@ -58,7 +58,7 @@ class Instances(ClusterTestCase):
         self.assertEqual(file.stat().st_size, 8 * MIB)
         self.api.run_job("PATCH /3/instances/disks/disks/data", {"size_mib": 12})
         self.assertEqual(file.stat().st_size, 12 * MIB)
-        self.api.run_job("DELETE /3/instances/disks/disks/1")
+        self.api.run_job("DELETE /3/instances/disks/disks/1?purge=true")
         self.assertEqual((file.exists(), self.api.column("/3/instances/disks/disks", "size_mib")), (False, [4]))
 
     def test_a_growth_that_waits_does_not_hit_the_next_disk(self):

@@ -74,7 +74,7 @@ class InvalidInput(ClusterTestCase):
 
     def test_the_cluster(self):
         self.check("PATCH /3/cluster", {}, [("/hypervisors/0", ["paper"]), ("/hypervisors", []), ("/disk_templates", []), ("/max_running_jobs", 0)])
-        self.check("PATCH /3/nodes/node3.demo", {}, [("/parameters/colour", {"colour": "red"}), ("/remove_tags", [""])])
+        self.check("PATCH /3/nodes/node3.demo", {}, [("/parameters/colour", {"colour": "red"}), ("/add_tags", [""])])
         self.check("POST /3/nodes/node3.demo/recover", {}, [("/is_powered_off", False)])
         self.check("PATCH /3/groups/default", {}, [("/add_nodes/0", ["missing"])])
         self.check("POST /3/jobs", {}, [("/ops", []), ("/ops/1", [{}, 5]), ("/ops/0", [{"OP_ID": "OP_NONE"}])])

@@ -12,7 +12,7 @@ from fixture import ClusterTestCase, wait_until
 class Maintenance(ClusterTestCase):
     def create(self, name, node="node3.demo", **extra):
         self.api.create_with_disk(name, node, **extra)
-        self.addCleanup(self.api.run_job, f"DELETE /3/instances/{name}")
+        self.addCleanup(self.api.run_job, f"DELETE /3/instances/{name}?purge=true")
 
     def test_a_forecast_names_what_would_stop_or_lose_a_replica(self):
         self.create("local", "node1.demo", disk_template="fake")

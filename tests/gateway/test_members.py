@@ -51,7 +51,7 @@ class Members(ClusterTestCase):
 
     def test_a_repeated_creation_or_removal_gets_the_job_that_has_done_it(self):
         for request in [("POST /3/instances", NEW | {"name": "once"}), ("DELETE /3/instances/once",)]:
-            first, second = (self.run_job(*request, headers={"Idempotency-Key": "a"})["id"] for _ in range(2))
+            first, second = (self.run_job(*request, headers={"Idempotency-Key": request[0]})["id"] for _ in range(2))
             self.assertEqual(first, second)
 
     def test_a_new_instance_cannot_reach_beyond_the_project(self):

@@ -37,7 +37,7 @@ class Networks(ClusterTestCase):
         self.api.add_network("new", "10.5.0.0/24")
         self.api.create("mover", interfaces=[{"network": "old", "ip": "10.4.0.9", "name": "front"}])
         for network, ip in [("old", "10.4.0.9"), ("new", "10.5.0.1")]:
-            self.api.run_job("PATCH /3/instances/mover/interfaces/front", {"network": network, "antispoof": "ip"})
+            self.api.complete("PATCH /3/instances/mover/interfaces/front", {"network": network, "antispoof": "ip"})
             self.assert_fields(*self.api.items("/3/instances/mover/interfaces"), network=network, ip=ip, antispoof="ip")
 
     def test_too_many_former_addresses_need_a_reboot(self):

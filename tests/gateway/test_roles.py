@@ -97,7 +97,9 @@ class Roles(ClusterTestCase):
                 if right.endswith(":instance") and is_allowed(caller, right):
                     with self.subTest(request, caller=caller):
                         answer = self.call_as(caller, request)
-                        self.assertIn(answer.status, [200, 202, 400, 409, 503], answer.text)
+                        # The instance has no devices, snapshots or replica.
+                        lacks_part = answer.status == 404 and ("has no" in answer.text or "there is no" in answer.text)
+                        self.assertTrue(answer.status in [200, 202, 400, 409, 503] or lacks_part, answer.text)
         self.api.run_job("POST /3/instances/own/start")
 
     def test_a_foreign_instance_looks_like_none(self):
@@ -121,4 +123,5 @@ class Roles(ClusterTestCase):
             "POST /3/instances", "PATCH /3/*", "DELETE /3/*", "POST /3/*/reinstall", "POST /3/*/restore",
             "POST /3/*/disks", "PATCH /3/*/disks/0", "DELETE /3/*/disks/0", "POST /3/*/interfaces", "DELETE /3/*/interfaces/0",
             "POST /3/*/snapshots", "POST /3/*/snapshots/0/revert", "DELETE /3/*/snapshots/0",
+            "PUT /3/*", "POST /3/apply", "POST /3/workflows/0/abort", "POST /3/jobs/0/undo", "POST /3/bin/0/restore", "DELETE /3/bin/0",
         })

@@ -92,7 +92,7 @@ class Backups(ClusterTestCase):
 
     def test_a_removed_instance_is_restored_with_its_address(self):
         first, _ = self.back_up("lost", interfaces=[{"network": "lan", "ip": "192.0.2.99"}])
-        self.api.run_job("DELETE /3/instances/lost")
+        self.api.run_job("DELETE /3/instances/lost?purge=true")
         self.api.run_job(f"POST /3/repositories/vault/backups/{first}/restore", {"instance": "lost", "name": "lost"})
         self.assertEqual(self.read_disk("lost"), "first")
         self.assert_fields(self.api.get("/3/instances/lost"), status="stopped", memory_mib=32, addresses=["192.0.2.99"])

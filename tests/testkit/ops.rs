@@ -182,6 +182,7 @@ pub fn remove(name: &str) -> InstanceRemove {
         shutdown_timeout: SHUTDOWN_TIMEOUT.into(),
         ignore_failures: false,
         serial: None,
+        use_bin: None,
     }
 }
 

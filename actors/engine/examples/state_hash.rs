@@ -123,6 +123,7 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
         tags: Vec::new(),
         network_port: None,
         machine: Default::default(),
+        deleted: None,
         profile: None,
         forthcoming: None,
     })

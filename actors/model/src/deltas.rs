@@ -268,6 +268,8 @@ pub enum InstanceChange {
     FormerAddresses(Vec<(NetworkUuid, Address)>),
     /// Replaces the parameters and devices. Refused if a MAC or IP address is in use.
     Hardware(Box<Hardware>),
+    /// Puts the instance into the bin, or takes it out. Refused if an address is in use.
+    Deleted(Option<Box<crate::config::bin::Deleted>>),
     /// Renames the instance. Refused if an instance already has that name.
     Rename {
         name: InstanceName,
@@ -322,6 +324,7 @@ impl InstanceChange {
             | Self::Snapshots(_)
             | Self::AsyncReplica(_)
             | Self::Identity(_)
+            | Self::Deleted(_)
             | Self::Settings(_)
             | Self::DiskDamage { .. }
             | Self::DiskSize { .. } => &mut [],

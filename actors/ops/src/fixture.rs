@@ -138,6 +138,7 @@ pub(crate) fn instance() -> Instance {
         tags: Vec::new(),
         network_port: None,
         machine: Default::default(),
+        deleted: None,
         profile: None,
         forthcoming: None,
     }

@@ -253,7 +253,9 @@ fn an_instance_is_changed_only_under_its_exclusive_lock() {
                 | StepAction::Await(_) => false,
             };
             let copy = drill_copy_name(&web1()).filter(|_| sample.name == "drill");
-            let lock = LockName::instance(&copy.unwrap_or_else(web1));
+            let deleted =
+                sample.fixture.state.deleted_instances().pop().map(|one| one.name.clone());
+            let lock = LockName::instance(&copy.or(deleted).unwrap_or_else(web1));
             assert!(
                 !affects_instance || holds_exclusively(&sample, &lock),
                 "{}: {}",
@@ -418,7 +420,11 @@ fn disks_and_guests_match_the_configuration_after_every_opcode() {
             let copies = replica.flat_map(|one| one.disks.iter().map(|disk| (one.node, disk.uuid)));
             instance.nodes().flat_map(disks_on).chain(copies).collect::<Vec<_>>()
         });
-        let old_disks = fixture.state.detached.values().filter(|old| old.is_superseded);
+        let old_disks = fixture
+            .state
+            .detached
+            .values()
+            .filter(|old| old.is_superseded || old.deletion.is_some());
         let disks = disks.chain(old_disks.map(|old| (old.nodes[0], old.disk.uuid)));
         let actual: BTreeSet<_> = fixture.nodes.disks.keys().copied().collect();
         assert_eq!(actual, disks.collect(), "{}", sample.name);
@@ -607,6 +613,8 @@ fn only_new_ids_depend_on_the_seed() {
         let same = other == plan_of(&sample);
         // These opcodes generate IDs from the seed in the facts.
         let generates_ids = match &sample.op {
+            _ if sample.name == "put a disk into the bin" => false,
+            OpCode::InstanceRemove(op) => op.use_bin == Some(true),
             OpCode::InstanceSetParams(op) => {
                 let copies = op.remote_node.is_some() || sample.name == "convert live";
                 !op.disks.is_empty() || !op.nics.is_empty() || copies

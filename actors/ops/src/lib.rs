@@ -13,6 +13,7 @@
 mod adoption;
 mod async_replica;
 mod backup;
+mod bin;
 mod cluster;
 mod firewall;
 #[cfg(test)]
@@ -199,6 +200,7 @@ pub fn stops_guest(op: &OpCode) -> Option<(&InstanceName, Millis)> {
 /// The unit's fault, or `InternalError` if it panics.
 pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     instance::create::forthcoming::check_applicable(op, state)?;
+    bin::check_applicable(op, state)?;
     adoption::check_applicable(op, state)?;
     let call = || {
         let mut queries = on_opcode!(op, unit => unit.facts(state))?;
@@ -233,7 +235,8 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
         let hooks = hooks::plan_hooks(op, &*unit, state, facts);
         Ok(PlanRecord { hooks, ..encode_plan(&*unit, state)? })
     };
-    let plan = catch_unit_panic(op, "check", decide)?;
+    let plan =
+        catch_unit_panic(op, "check", decide).map_err(|fault| bin::explain(fault, op, state))?;
     adoption::check_plan(op, &plan, state)?;
     Ok(PlanRecord { claims: projects::plan_claims(op, &plan, state, facts.now)?, ..plan })
 }

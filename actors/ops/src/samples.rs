@@ -10,6 +10,7 @@ pub(super) mod images;
 pub(super) mod model;
 pub(super) mod notifications;
 pub(super) mod private_networks;
+mod recycle_bin;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -167,7 +168,7 @@ pub(super) fn with_mirrored_down() -> Fixture {
 pub(super) fn remove() -> InstanceRemove {
     let shutdown_timeout = SHUTDOWN_TIMEOUT;
     let ignore_failures = false;
-    InstanceRemove { instance_name: web1(), shutdown_timeout, ignore_failures, serial: None }
+    InstanceRemove { shutdown_timeout, ignore_failures, ..InstanceRemove::new(web1()) }
 }
 
 pub(super) fn failover() -> InstanceFailover {
@@ -477,6 +478,7 @@ fn build_all() -> Vec<Sample> {
         images::all(),
         async_replicas::all(),
         backups::all(),
+        recycle_bin::all(),
     ]
     .concat();
     for mut sample in samples.clone() {

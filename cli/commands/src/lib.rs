@@ -36,6 +36,7 @@ mod notification;
 mod os;
 mod ovf;
 mod project;
+mod recycle_bin;
 mod repository;
 mod run;
 mod ssh;

@@ -10,7 +10,8 @@ use crate::program::Program;
 pub const DIALECT_VARIABLE: &str = "GANTRY_DIALECT";
 
 /// Selects the names of commands and options, and the form of tables and errors. Both dialects
-/// send the same requests, and have the same exit codes when one fails.
+/// send the same requests, except that only `gantry` asks for the bin. They have the same exit
+/// codes when a request fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     /// For people: the same verbs for each noun, words and units, and errors in one sentence.

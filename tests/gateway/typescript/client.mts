@@ -14,7 +14,7 @@ function assert(condition: unknown, context: unknown): asserts condition {
 
 async function runJob(request: Answer<Schemas["Submitted"] | Schemas["Plan"]>) {
   const { data, error } = await request;
-  assert(data && "job" in data, error);
+  assert(data && "job" in data && data.job !== null, error);
   const params = { path: { job_id: data.job } };
   // The stream ends with the job.
   await api.GET("/3/jobs/{job_id}/events", { params, parseAs: "text" });

@@ -69,6 +69,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     let entries = [
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
+        entry::<gantry_model::messages::QueryBin>(&to),
         entry::<gantry_model::messages::PlanApply>(&to),
         entry::<gantry_model::messages::QueryConfiguration>(&to),
         entry::<gantry_model::messages::QueryVersion>(&to),
@@ -494,6 +495,8 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("INSTANCE_SET_REPLICA", json!({ "instance_name": "web1", "remove": true })),
         ("INSTANCE_REPLICATE", json!({ "instance_name": "web1" })),
         ("INSTANCE_DROP_OLD_DISKS", json!({ "instance_name": "web1" })),
+        ("INSTANCE_UNDELETE", json!({ "instance_name": "web1" })),
+        ("DISK_PURGE", json!({ "disk_uuid": uuid::Uuid::nil() })),
         ("INSTANCE_REMOVE_SNAPSHOT", json!({ "instance_name": "web1", "snapshot_name": "a" })),
         ("INSTANCE_RECREATE_DISKS", json!({ "instance_name": "web1" })),
         ("INSTANCE_REPLACE_DISKS", json!({ "instance_name": "web1", "mode": "replace_auto" })),

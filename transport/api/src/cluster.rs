@@ -31,6 +31,9 @@ pub struct Cluster {
     /// Those that differ from their defaults, by disk template.
     pub disk_parameters: BTreeMap<String, Parameters>,
     pub auto_failover: bool,
+    /// How long the bin keeps deleted instances and disks; 0 if they are deleted at once.
+    pub bin_time_s: u64,
+    pub bin_for_ganeti: bool,
     pub max_running_jobs: u32,
     /// The defaults of instances.
     pub backend_parameters: Parameters,
@@ -159,6 +162,11 @@ pub struct ClusterPatch {
     /// `default` resets a parameter. Every node checks a new pool.
     pub disk_parameters: BTreeMap<String, Parameters>,
     pub auto_failover: Option<bool>,
+    /// How long the bin keeps what is deleted from now on; 0 deletes it at once.
+    #[schemars(range(max = 31_622_400))]
+    pub bin_time_s: Option<u32>,
+    /// Whether Ganeti's commands and version 2 use the bin too.
+    pub bin_for_ganeti: Option<bool>,
     pub max_running_jobs: Option<u32>,
     /// The defaults of instances, such as `maxmem`.
     pub backend_parameters: Parameters,

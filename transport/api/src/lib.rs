@@ -7,6 +7,7 @@
 
 mod accounts;
 mod backups;
+mod bin;
 mod cluster;
 mod devices;
 mod envelope;
@@ -36,6 +37,7 @@ pub use self::backups::{
     Repository, RepositoryChoice, RepositoryPatch, Restore, RestoreAsNew, Retention,
     RetentionPatch,
 };
+pub use self::bin::{BinEntry, BinEntryKind, Restoration};
 pub use self::cluster::{
     Balance, Cluster, ClusterPatch, Finding, Health, Move, ObjectType, Remedy, Severity,
     StatusCount,

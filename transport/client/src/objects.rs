@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use gantry_model::config::bin::BinEntry;
 use gantry_model::messages::{
-    ApplyPlan, Configuration, InstanceScope, PlanApply, QueryConfiguration, QueryVersion,
+    ApplyPlan, Configuration, InstanceScope, PlanApply, QueryBin, QueryConfiguration, QueryVersion,
     cluster_path,
 };
 use gantry_model::objects::{ObjectRef, Version};
@@ -55,5 +56,13 @@ impl Client {
         let attempts = RetryState::new(PLAN_APPLY_TIMEOUT, PLAN_APPLY_TIMEOUT);
         self.ask_with_retry(&cluster_path(), &PlanApply { spec }, None, attempts, flatten_reply)
             .await
+    }
+
+    /// Returns the deleted instances and disks that can be restored, with the last deletion first.
+    ///
+    /// # Errors
+    /// [`ClientError::GaveUp`] if there is no reply.
+    pub async fn query_bin(&self) -> Result<Vec<BinEntry>, ClientError> {
+        self.read(&cluster_path(), &QueryBin {}).await
     }
 }

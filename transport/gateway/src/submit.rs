@@ -13,12 +13,13 @@ use gantry_model::names::ProjectName;
 use gantry_model::opcodes::{NewJob, OpCode, OpRequest, Precondition, fill_disk_template};
 use gantry_model::reasons::Reason;
 use gantry_wire::RequestId;
+use hyper::header::HeaderName;
 use serde_json::{Value, json};
 
 use crate::auth::rights::{Right, Scope};
 use crate::call::Call;
 use crate::response;
-use crate::response::{ApiError, ApiResult, HttpResponse};
+use crate::response::{ApiError, ApiResult, HttpResponse, ResponseExt as _};
 use crate::routes::{Fields, JobTemplate, Permission};
 use crate::v3::content::{Accepted, Answer as _, Json};
 use crate::v3::{names, views};
@@ -167,12 +168,17 @@ pub(crate) fn reason(source: &str, text: &str) -> Reason {
 
 /// Returns the project in which a user without `write` makes this request, and the account that is
 /// a member of it. There is none if another right allows the request.
-fn find_membership(call: &Call, op: &OpCode) -> ApiResult<Option<(ProjectName, UserName)>> {
+fn find_membership(call: &Call, request: &OpRequest) -> ApiResult<Option<(ProjectName, UserName)>> {
+    for expected in &request.common.expected {
+        if let Precondition::Member { project, user } = expected {
+            return Ok(Some((project.clone(), user.clone())));
+        }
+    }
     let (Permission::Instance(right) | Permission::SomeInstances(right)) = call.route.permission
     else {
         return Ok(None);
     };
-    let project = match op {
+    let project = match &request.op {
         OpCode::InstanceCreate(op) => op.settings.as_ref().and_then(SettingChanges::project),
         _ => call.subject.as_ref().and_then(|subject| subject.project.clone()),
     };
@@ -186,17 +192,40 @@ fn find_membership(call: &Call, op: &OpCode) -> ApiResult<Option<(ProjectName, U
     Ok(membership)
 }
 
+/// For a request whose path names no instance: makes the opcodes of a user without `write` those of
+/// a manager of `project`.
+pub(crate) fn in_project(
+    call: &Call,
+    project: Option<&ProjectName>,
+    mut ops: Vec<OpRequest>,
+) -> ApiResult<Vec<OpRequest>> {
+    if call.caller.rights.has(Right::Write) {
+        return Ok(ops);
+    }
+    let membership =
+        project.and_then(|name| Some((name, call.caller.rights.membership(name, Right::Manage)?)));
+    let Some((project, membership)) = membership else {
+        return Err(ApiError::forbidden("this request needs the right manage in its project"));
+    };
+    for request in &mut ops {
+        let (project, user) = (project.clone(), membership.account.clone());
+        request.common.expected.push(Precondition::Member { project, user });
+    }
+    Ok(ops)
+}
+
 /// Adds the origin, the trail and the preconditions, with which the master enforces the user's
 /// rights.
 pub(crate) fn build_job(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult<NewJob> {
     let trail = reason_trail(call)?;
-    for OpRequest { op, common } in &mut ops {
-        common.reason.clone_from(&trail);
+    for request in &mut ops {
+        request.common.reason.clone_from(&trail);
         if call.caller.rights.has(Right::Write) {
-            common.origin = Origin::User { name: call.caller.author() };
+            request.common.origin = Origin::User { name: call.caller.author() };
             continue;
         }
-        let membership = find_membership(call, op)?;
+        let membership = find_membership(call, request)?;
+        let common = &mut request.common;
         let project = membership.as_ref().map(|(project, _)| project.clone());
         common.reason.push(reason(TENANT_SOURCE, project.as_ref().map_or("", ProjectName::as_str)));
         common.origin = Origin::Tenant { name: call.caller.author(), project };
@@ -288,7 +317,10 @@ pub(crate) fn plan_response(call: &Call, mut plan: JobPlan) -> HttpResponse {
 /// Returns the answer to an earlier request of version 3 with the same `Idempotency-Key`.
 pub(crate) async fn find_earlier_answer(call: &Call) -> ApiResult<Option<HttpResponse>> {
     let Some(client) = idempotent_client(call) else { return Ok(None) };
-    Ok(client.find_earlier_submission().await?.pop().map(|job| accepted(job)))
+    let earlier = client.find_earlier_submission().await?.pop();
+    Ok(earlier.map(|job| {
+        accepted(job).with_header(HeaderName::from_static("idempotent-replayed"), "true")
+    }))
 }
 
 /// The answer of version 3 to a request that has become a job.

@@ -6,6 +6,7 @@
 
 mod async_replicas;
 pub(crate) mod backups;
+mod bin;
 pub(crate) mod fencing;
 mod overdue;
 mod problem;
@@ -15,6 +16,7 @@ pub(crate) mod watcher;
 
 pub use self::async_replicas::ReplicationEffects;
 pub use self::backups::{BackupEffects, BackupScheduler};
+pub use self::bin::BinScheduler;
 pub use self::fencing::{
     Fencing, FencingEffect, LeaseTimers, MISSED_POLLS_MAX, POLL_INTERVAL as FENCING_POLL_INTERVAL,
 };

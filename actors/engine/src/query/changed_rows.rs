@@ -56,7 +56,10 @@ pub fn changed_rows(old: TableSources<'_>, new: TableSources<'_>) -> Option<Chan
         let all_disks = new.state.instances.values().flat_map(|instance| &instance.disks);
         rows.extend(all_disks.filter(|disk| disks.contains(&disk.uuid)).map(|disk| disk.instance));
     }
-    let (changed, removed) = rows.iter().partition(|row| new.state.instances.contains_key(*row));
+    let is_listed = |row: &&InstanceUuid| {
+        new.state.instances.get(*row).is_some_and(|instance| instance.deleted.is_none())
+    };
+    let (changed, removed) = rows.iter().partition(is_listed);
     Some(ChangedRows { changed, removed })
 }
 

@@ -38,6 +38,7 @@ pub fn query_configuration(
         .collect();
 
     let mut selected = select(state, &request.instances);
+    selected.retain(|instance| instance.deleted.is_none());
     selected.retain(|instance| request.from.is_none_or(|from| instance.uuid >= from));
     let mut n_bytes = 0;
     let fitting = selected.iter().take_while(|instance| {

@@ -30,7 +30,7 @@ impl InstancesByNode {
 
 fn build_index(state: &ClusterState) -> BTreeMap<NodeUuid, NodeInstances> {
     let mut by_node: BTreeMap<NodeUuid, NodeInstances> = BTreeMap::new();
-    for instance in state.instances.values() {
+    for instance in state.instances.values().filter(|instance| instance.deleted.is_none()) {
         by_node.entry(instance.primary).or_default().primary.push(Arc::clone(instance));
         if let Some(node) = instance.secondary {
             by_node.entry(node).or_default().secondary.push(Arc::clone(instance));

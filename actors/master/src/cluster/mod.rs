@@ -9,6 +9,7 @@ mod accounts;
 pub(crate) mod adoption;
 mod archive;
 mod backup_rounds;
+mod bin;
 mod certificates;
 mod changed_instances;
 mod events;
@@ -56,10 +57,10 @@ use gantry_model::messages::{
     CertificateRevoke, ChangeAdoption, ChangeJobPriority, ChangeQueue, ChangeSanLock,
     ClusterKeyFetch, ConfirmMaster, ConfirmStep, ExportState, GetInstances, HandOver,
     ImportObjects, Join, LocksGranted, MasterFailover, Merge, PauseWatcher, PlanApply, PlanJob,
-    QueryCertificates, QueryCluster, QueryClusterInventory, QueryConfiguration, QueryEvents,
-    QueryFields, QueryHealth, QueryHistory, QueryJobs, QueryRevocationList, QueryTable, QueryTrust,
-    QueryVersion, RenewLease, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs,
-    TokenIssue, WaitJob, WaitReason, job_path,
+    QueryBin, QueryCertificates, QueryCluster, QueryClusterInventory, QueryConfiguration,
+    QueryEvents, QueryFields, QueryHealth, QueryHistory, QueryJobs, QueryRevocationList,
+    QueryTable, QueryTrust, QueryVersion, RenewLease, Report, ReportLocal, ReportReplicas,
+    SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
 };
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
@@ -312,6 +313,7 @@ impl Actor for ClusterActor {
         Protocol::new()
             .on::<SubmitJobs>()
             .on::<PlanJob>()
+            .on::<QueryBin>()
             .on::<PlanApply>()
             .on::<QueryConfiguration>()
             .on::<QueryVersion>()
@@ -387,6 +389,7 @@ impl Actor for ClusterActor {
         self.watch_health(Default::default(), std::time::Duration::ZERO, ctx);
         self.run_backup_rounds(Default::default(), ctx);
         self.run_replication_rounds(ctx);
+        bin::purge_periodically(Default::default(), ctx);
         self.start_level_upgrades(ctx);
         self.start_jobs(ctx);
     }

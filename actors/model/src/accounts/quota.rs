@@ -50,17 +50,25 @@ pub type Quota = BTreeMap<QuotaKind, u64>;
 pub struct Resources([u64; QuotaKind::ALL.len()]);
 
 impl Resources {
-    /// What an instance counts for, whether it runs or not.
+    /// What an instance counts for, whether it runs or not. In the bin it needs no CPUs and no
+    /// memory, but it keeps its addresses, so it still counts as an instance.
     #[must_use]
     pub fn of(cluster: &Cluster, instance: &Instance) -> Self {
         let params = instance.beparams.apply_to(&cluster.beparams);
         Self(QuotaKind::ALL.map(|kind| match kind {
             QuotaKind::Instances => 1,
+            QuotaKind::Vcpus | QuotaKind::Memory if instance.deleted.is_some() => 0,
             QuotaKind::Vcpus => params.vcpus.into(),
             QuotaKind::Memory => params.maxmem.into(),
             QuotaKind::Disk => instance.disks.iter().map(|disk| disk.size.0).sum(),
             QuotaKind::Snapshots => count_snapshots(instance),
         }))
+    }
+
+    /// Only this much of disk space.
+    #[must_use]
+    pub fn of_disk(size: crate::units::MiB) -> Self {
+        Self(QuotaKind::ALL.map(|kind| if kind == QuotaKind::Disk { size.0 } else { 0 }))
     }
 
     #[must_use]
@@ -78,7 +86,7 @@ impl Resources {
 fn count_snapshots(instance: &Instance) -> u64 {
     let n_all = instance.snapshots.len() as u64;
     let policy = &instance.settings.snapshots;
-    if policy.schedule.is_none() {
+    if policy.schedule.is_none() || instance.deleted.is_some() {
         return n_all;
     }
     let n_scheduled =

@@ -150,6 +150,9 @@ pub struct DetachedDisk {
     /// deletes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_superseded: bool,
+    /// Set if it was deleted, and is in the bin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion: Option<super::bin::Deletion>,
 }
 
 /// An unfinished `grow-disk`. The real size is between `from` and [`Disk::size`].

@@ -124,6 +124,9 @@ pub struct Instance {
     /// The profile that its hypervisor parameters were first chosen by.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profile: Option<crate::params::GuestProfile>,
+    /// Set while the instance is in the bin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<Box<crate::config::bin::Deleted>>,
     /// Set while the instance is only a reservation. It has no `disks` until it is committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forthcoming: Option<Box<Forthcoming>>,
@@ -179,10 +182,14 @@ impl Instance {
         self.disks.iter().map(|disk| self.volume(disk, node)).collect()
     }
 
+    /// The interfaces whose addresses it reserves: its own, or those that it had before the bin.
+    pub fn reserved_nics(&self) -> impl Iterator<Item = &Nic> {
+        self.nics.iter().chain(self.deleted.iter().flat_map(|deleted| &deleted.nics))
+    }
+
     /// The instance's addresses in managed networks.
     pub fn addresses(&self) -> impl Iterator<Item = (NetworkUuid, Address)> {
-        self.nics
-            .iter()
+        self.reserved_nics()
             .flat_map(|nic| nic.addresses().filter_map(move |ip| Some((nic.network?, Address(ip)))))
     }
 

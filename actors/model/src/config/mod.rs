@@ -4,6 +4,7 @@ mod addresses;
 pub mod adoption;
 pub mod async_replica;
 pub mod backups;
+pub mod bin;
 pub mod change_tracking;
 pub mod cloud_init;
 mod cluster;

@@ -71,6 +71,8 @@ pub struct ClusterSettings {
     pub no_etc_hosts: bool,
     /// Whether instances fail over automatically from a node that is proven dead. Not in Ganeti.
     pub auto_failover: bool,
+    /// What happens to deleted instances and disks. Not in Ganeti.
+    pub bin: crate::config::bin::BinSettings,
     /// Which nodes run jobs. Not in Ganeti.
     pub job_placement: JobPlacement,
     /// While this is in force, instances that are down are not restarted.

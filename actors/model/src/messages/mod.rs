@@ -86,7 +86,7 @@ pub use notifications::{
     DELIVERY_TIMEOUT, NotificationStatus, QueryNotifications, ReceiverStatus, TestReceiver,
 };
 pub use objects::{
-    ApplyPlan, ChangePlan, Configuration, InstanceScope, PlanApply, QueryConfiguration,
+    ApplyPlan, ChangePlan, Configuration, InstanceScope, PlanApply, QueryBin, QueryConfiguration,
     QueryVersion, QuotaEffect,
 };
 pub use replicas::{ReplicaReportAck, ReplicaVerdict, ReportReplicas};

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Project, Quota, Resources};
 use crate::config::backups::Repository;
+use crate::config::bin::BinEntry;
 use crate::config::{Cluster, Instance, Network, NodeGroup};
 use crate::errors::Fault;
 use crate::ids::InstanceUuid;
@@ -104,7 +105,13 @@ pub struct QuotaEffect {
     pub quota: Quota,
 }
 
+/// Lists the bin, with what was deleted last at the top.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct QueryBin {}
+
 super::messages! {
+    QueryBin = "cluster.query-bin", Read, Result<Vec<BinEntry>, Fault>;
     QueryConfiguration = "cluster.query-configuration", Operate, Result<Configuration, Fault>;
     PlanApply = "cluster.plan-apply", Operate, Result<ApplyPlan, Fault>;
     QueryVersion = "cluster.query-version", Read, Result<Option<Version>, Fault>;

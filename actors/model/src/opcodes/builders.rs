@@ -144,13 +144,14 @@ impl InstanceReboot {
 }
 
 impl InstanceRemove {
-    /// A removal with default options.
+    /// A removal with default options, which bypasses the bin.
     #[must_use]
     pub fn new(instance_name: InstanceName) -> Self {
         Self {
             instance_name,
             shutdown_timeout: SHUTDOWN_TIMEOUT,
             ignore_failures: false,
+            use_bin: Some(false),
             serial: None,
         }
     }
@@ -217,7 +218,10 @@ mod tests {
     fn constructors_use_the_declared_defaults() {
         let name = || InstanceName::new("web1").expect("valid");
         assert_eq!(InstanceShutdown::new(name()), decode::<InstanceShutdown>(json!({})));
-        assert_eq!(InstanceRemove::new(name()), decode::<InstanceRemove>(json!({})));
+        assert_eq!(
+            InstanceRemove::new(name()),
+            decode::<InstanceRemove>(json!({ "use_bin": false }))
+        );
         assert_eq!(InstanceFailover::new(name()), decode::<InstanceFailover>(json!({})));
         let reboot: InstanceReboot = decode(json!({ "reboot_type": "hard" }));
         assert_eq!(InstanceReboot::new(name(), RebootType::Hard), reboot);

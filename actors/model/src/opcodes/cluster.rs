@@ -10,6 +10,7 @@ use crate::config::{
 };
 use crate::names::ClusterName;
 use crate::params::{BackendOverrides, DefaultsChange, HypervisorKind};
+use crate::units::Seconds;
 
 opcode! {
     /// Destroys the cluster. Refused while it has instances, or nodes other than the master.
@@ -55,6 +56,10 @@ opcode! {
         max_tracked_jobs: Option<u32>,
         /// Whether instances fail over automatically from a node that is proven dead. Gantry only.
         auto_failover: Option<bool>,
+        /// How long the bin keeps deleted instances and disks; 0 deletes them at once. Gantry only.
+        bin_time: Option<Seconds>,
+        /// Whether Ganeti's commands and version 2 of the API use the bin. Gantry only.
+        bin_for_ganeti: Option<bool>,
         /// The interface for the master IP. The address moves there.
         master_netdev: Option<String>,
         /// The prefix length of the master IP.

@@ -146,6 +146,9 @@ opcode! {
         ignore_failures: bool,
         /// Fail if the instance no longer has this serial. Not in Ganeti.
         serial: Option<u64>,
+        /// Whether it goes to the bin, if the cluster has one. `None` asks the cluster's setting
+        /// for Ganeti's clients. With `ignore_failures` it never does. Not in Ganeti.
+        use_bin: Option<bool>,
     }
 }
 
@@ -461,6 +464,8 @@ opcode! {
         runtime_mem: Option<MiB>,
         /// Add or remove the interface that leads to the metadata service.
         instance_communication: Option<bool>,
+        /// Whether removed disks go to the bin, as for the removal of an instance. Not in Ganeti.
+        use_bin: Option<bool>,
     }
     only {
         file_driver: "loop",
@@ -497,6 +502,7 @@ impl InstanceSetParams {
             hotplug: true,
             runtime_mem: None,
             instance_communication: None,
+            use_bin: None,
         }
     }
 
@@ -504,7 +510,7 @@ impl InstanceSetParams {
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
         let Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, hotplug, .. } = *self;
-        let empty = Self::new(self.instance_name.clone());
+        let empty = Self { use_bin: self.use_bin, ..Self::new(self.instance_name.clone()) };
         *self == Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, hotplug, ..empty }
     }
 }

@@ -6,6 +6,7 @@
 
 mod async_replica;
 mod backup;
+mod bin;
 mod builders;
 mod clone;
 mod cluster;
@@ -36,6 +37,7 @@ mod verify;
 
 pub use async_replica::{InstanceDropOldDisks, InstanceReplicate, InstanceSetReplica};
 pub use backup::{BackupExport, BackupPrepare, BackupQuery, BackupRemove, Compression, CreateMode};
+pub use bin::{DiskPurge, InstanceUndelete};
 pub use clone::InstanceClone;
 pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
@@ -460,6 +462,8 @@ opcodes! {
     InstanceReplicate = "OP_INSTANCE_REPLICATE", "async_replica/replicate";
     /// Deletes the disks that a failover to that replica has left.
     InstanceDropOldDisks = "OP_INSTANCE_DROP_OLD_DISKS", "async_replica/drop_old_disks";
+    InstanceUndelete = "OP_INSTANCE_UNDELETE", "recycle_bin/undelete" -> SubmittedJobs;
+    DiskPurge = "OP_DISK_PURGE", "recycle_bin/purge_disk";
     /// Stops an instance and starts it on another node.
     InstanceFailover = "OP_INSTANCE_FAILOVER", "instance/failover";
     /// Moves a running instance to another node.

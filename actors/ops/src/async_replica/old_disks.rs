@@ -42,6 +42,7 @@ impl OldDisks {
             nodes: vec![node],
             serial: None,
             is_superseded: true,
+            deletion: None,
         };
         let is_offline = state.nodes.get(&node).is_none_or(|node| node.offline);
         Self { node, is_offline, disks: (0..).zip(disks).map(detach).collect() }

@@ -72,6 +72,7 @@ fn remove_opcode(op: &BackupExport) -> InstanceRemove {
         shutdown_timeout: op.shutdown_timeout,
         ignore_failures: op.ignore_remove_failures,
         serial: None,
+        use_bin: Some(false),
     }
 }
 

@@ -98,6 +98,9 @@ impl LogicalUnit for ClusterSetParams {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let cluster = master_ip::cluster(state)?;
         let mut new = settings::apply(self, cluster)?;
+        if cluster.settings.bin.time.0 > 0 && new.settings.bin.time.0 == 0 {
+            crate::recycle_bin::check_not_needed(state)?;
+        }
         let (master_ip, lines) = master_ip::plan_change(self, state)?.unzip();
         let mut lines = lines.unwrap_or_default();
         if let Some(master_ip) = &master_ip {

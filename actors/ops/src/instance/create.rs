@@ -457,6 +457,7 @@ impl Creation {
             tags: sorted_tags(&op.tags),
             network_port: reserved.and_then(|reserved| reserved.network_port).or(network_port),
             machine,
+            deleted: None,
             profile: op.profile,
             forthcoming: None,
         })

@@ -1,9 +1,9 @@
-//! OP_INSTANCE_REMOVE: removes an instance and its disks.
+//! OP_INSTANCE_REMOVE: removes an instance and its disks, or puts it into the bin.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{AdminState, Disk, Instance};
-use gantry_model::deltas::ConfigDelta;
+use gantry_model::config::{AdminState, Disk, DiskDamage, Instance};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::async_replica::old_disks::OldDisks;
 use crate::steps::guest;
 use crate::steps::guest::StrayGuest;
-use crate::{Hook, HookEnv, HookStates, LogicalUnit};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, recycle_bin};
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -27,6 +27,8 @@ pub struct Plan {
     /// The instance's guests on nodes other than the primary.
     strays: Vec<StrayGuest>,
     replica: Option<OldDisks>,
+    /// The changes that put it into the bin; empty if it is deleted at once.
+    into_bin: Vec<ConfigDelta>,
 }
 
 impl LogicalUnit for InstanceRemove {
@@ -57,8 +59,15 @@ impl LogicalUnit for InstanceRemove {
             guest::primary(state, instance)?;
             guest::secondary(state, instance)?;
         }
+        recycle_bin::check_not_repeated(state, instance, self.use_bin)?;
         let strays = guest::find_stray_guests(state, facts, instance);
+        // A guest that cannot be stopped would keep writing to the disks in the bin.
+        let deletion = recycle_bin::plan_deletion(state, facts, instance, self.use_bin)
+            .filter(|_| !self.ignore_failures);
+        let into_bin =
+            deletion.map(|deletion| recycle_bin::deltas_into_bin(state, facts, instance, deletion));
         Ok(Plan {
+            into_bin: into_bin.unwrap_or_default(),
             instance: instance.as_ref().clone(),
             strays,
             replica: OldDisks::of_replica(state, facts, instance),
@@ -66,6 +75,10 @@ impl LogicalUnit for InstanceRemove {
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        // For scripts, an instance was removed when it went to the bin.
+        guest::find(state, &self.instance_name)
+            .ok()
+            .filter(|instance| instance.deleted.is_none())?;
         let hook = Hook::for_instance("instance-remove", state, &self.instance_name)?;
         Some(Hook { pre: state.master.into_iter().collect(), ..hook })
     }
@@ -93,6 +106,21 @@ impl LogicalUnit for InstanceRemove {
                 .map(stop)
                 .map(|step| step.may_fail_if(self.ignore_failures).with_failure_hint(GUEST_HINT)),
         );
+        if !plan.into_bin.is_empty() {
+            let name = format!("put instance {} into the bin", instance.name);
+            let step = Step::new(name, StepAction::Config(plan.into_bin.clone()));
+            let hint = format!(" - INFO: `gantry bin restore {}` brings it back", instance.name);
+            steps.push(step.with_message(hint));
+            return steps;
+        }
+        // Nobody must restore what an interrupted purge leaves of it.
+        if instance.deleted.is_some() {
+            let disks = instance.disks.iter().map(|disk| disk.uuid).collect();
+            let change = InstanceChange::DiskDamage { disks, damage: Some(DiskDamage::Lost) };
+            let mark =
+                ConfigDelta::InstanceChange { instance: instance.uuid, expected: None, change };
+            steps.push(Step::new("mark the disks as lost", StepAction::change(mark)));
+        }
         steps
             .extend(instance.disks.iter().flat_map(|disk| remove_disk_steps(instance, disk, self)));
         let name = format!("remove instance {}", instance.name);

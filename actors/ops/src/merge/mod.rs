@@ -115,8 +115,11 @@ impl MergePlanner<'_> {
         let level = self.state.level;
         let has_projects =
             holdings.instances.iter().any(|instance| instance.settings.project.is_some());
+        let has_bin = holdings.instances.iter().any(|instance| instance.deleted.is_some())
+            || holdings.detached.iter().any(|disk| disk.deletion.is_some());
         let obstacles = [
             (has_projects, "projects are not merged; run `gnt-instance modify --project none`"),
+            (has_bin, "its bin is not empty; run `gantry bin purge --all` there"),
             (holdings.level != level, "it has another state level; upgrade both to one version"),
             (holdings.adoption.is_some(), "it can go back to Ganeti; run `gantry adopt commit`"),
             (holdings.is_merging, "it is taking over another cluster; finish that merge first"),

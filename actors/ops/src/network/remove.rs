@@ -23,7 +23,8 @@ impl LogicalUnit for NetworkRemove {
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
         let network = state.find_network(&self.network_name)?;
         if network.private.is_some() {
-            let users = state.network_users(network.uuid);
+            let mut users = state.network_users(network.uuid);
+            users.retain(|instance| instance.deleted.is_none());
             return match format_names(users.iter().map(|instance| &instance.name)) {
                 Some(names) => Err(wrong_state(format!(
                     "these instances use network {}: {names}; remove them or their interfaces \

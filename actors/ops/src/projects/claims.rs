@@ -44,6 +44,7 @@ fn may_add_to_project(op: &OpCode, state: &ClusterState) -> bool {
             sets_project(&op.settings) || is_in_project(&op.instance_name)
         }
         OpCode::InstanceClone(op) => is_in_project(&op.instance_name),
+        OpCode::InstanceUndelete(op) => is_in_project(&op.instance_name),
         OpCode::InstanceGrowDisk(op) => is_in_project(&op.instance_name),
         OpCode::InstanceRecreateDisks(op) => is_in_project(&op.instance_name),
         OpCode::InstanceTakeSnapshot(op) => is_in_project(&op.instance_name),

@@ -8,19 +8,21 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::accounts::{Project, Right, UserName};
+use gantry_model::config::bin::Deletion;
 use gantry_model::config::drills::drill_copy_name;
 use gantry_model::config::firewall::AntiSpoof;
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::{
-    AdminState, DiskTemplate, FirmwareDisk, Instance, SettingChanges, cloud_init,
+    AdminState, DetachedDisk, DiskTemplate, FirmwareDisk, Instance, SettingChanges, cloud_init,
 };
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::DiskUuid;
 use gantry_model::names::{InstanceName, ProjectName};
 use gantry_model::opcodes::{
-    BackupRestoreDisks, DeviceAction, DeviceRef, DiskRequest, DiskValues, InstanceCreate,
-    InstanceGrowDisk, InstanceReboot, InstanceReinstall, InstanceRemove, InstanceRemoveSnapshot,
-    InstanceRevertSnapshot, InstanceSetParams, InstanceShutdown, InstanceStartup,
-    InstanceTakeSnapshot, IpChoice, NicRequest, OpCode,
+    BackupRestoreDisks, DeviceAction, DeviceChange, DeviceRef, DiskPurge, DiskRequest, DiskValues,
+    InstanceCreate, InstanceGrowDisk, InstanceReboot, InstanceReinstall, InstanceRemove,
+    InstanceRemoveSnapshot, InstanceRevertSnapshot, InstanceSetParams, InstanceShutdown,
+    InstanceStartup, InstanceTakeSnapshot, InstanceUndelete, IpChoice, NicRequest, OpCode,
 };
 use gantry_model::params::{CDROM_PARAMS, CdMedium, HypervisorKind, ParamRef};
 use gantry_model::units::{Millis, Seconds};
@@ -81,6 +83,9 @@ impl Rules<'_> {
         if let OpCode::InstanceCreate(op) = op {
             return self.check_creation(op);
         }
+        if let OpCode::DiskPurge(DiskPurge { disk_uuid, ignore_failures: false }) = op {
+            return self.find_deleted_disk(disk_uuid.parse().ok()).map(drop);
+        }
         let not_allowed = || forbidden(format!("members cannot submit {}", op.op_id()));
         let instance = match &op.clone().referenced_names().instances[..] {
             [name] => self.find_instance(name)?,
@@ -91,6 +96,20 @@ impl Rules<'_> {
             OpCode::InstanceQueryData(_) => Ok(()),
             OpCode::InstanceSetParams(op) => self.check_modification(op, instance),
             OpCode::InstanceReinstall(op) => self.check_reinstallation(op, instance),
+            OpCode::InstanceUndelete(InstanceUndelete {
+                instance_name: _,
+                new_name: None,
+                start: _,
+            }) => {
+                let deleted = instance.deleted.as_ref().ok_or_else(not_allowed)?;
+                self.check_deleted_by_member(&deleted.deletion)?;
+                let mut networks =
+                    deleted.nics.iter().filter_map(|nic| self.state.networks.get(&nic.network?));
+                if networks.any(|network| !self.project.networks.contains(&network.name)) {
+                    return Err(forbidden("it has a network that its project may not use"));
+                }
+                self.check_new_name(&deleted.name)
+            }
             OpCode::InstanceStartup(op) => {
                 check_names(op.hvparams.names(), &["cdrom_boot_once"])?;
                 let hvparams = op.hvparams.clone();
@@ -114,6 +133,7 @@ impl Rules<'_> {
                 shutdown_timeout,
                 ignore_failures: false,
                 serial: _,
+                use_bin: _,
             }) => check_timeout(*shutdown_timeout).map(drop),
             OpCode::InstanceGrowDisk(InstanceGrowDisk {
                 instance_name: _,
@@ -155,6 +175,35 @@ impl Rules<'_> {
             Ok(instance) if instance.settings.project.as_ref() == Some(self.name) => Ok(instance),
             _ => Err(forbidden(format!("project {} has no instance {name}", self.name))),
         }
+    }
+
+    fn find_deleted_disk(&self, uuid: Option<DiskUuid>) -> Result<&DetachedDisk, Fault> {
+        let found = uuid.and_then(|uuid| self.state.detached.get(&uuid));
+        match found.filter(|disk| self.state.project_of_deleted_disk(disk) == Some(self.name)) {
+            Some(disk) => Ok(disk),
+            None => Err(forbidden(format!("project {} has no such disk in the bin", self.name))),
+        }
+    }
+
+    /// An administrator may have deleted it to take it away from the members.
+    fn check_deleted_by_member(&self, deletion: &Deletion) -> Result<(), Fault> {
+        if deletion.by.project() == Some(self.name) {
+            return Ok(());
+        }
+        Err(forbidden("members can only restore what a member has deleted"))
+    }
+
+    fn check_disk_restoration(
+        &self,
+        change: &DeviceChange<DiskValues>,
+        instance: &Instance,
+    ) -> Result<(), Fault> {
+        let detached = self.find_deleted_disk(change.values.uuid)?;
+        detached.deletion.iter().try_for_each(|deletion| self.check_deleted_by_member(deletion))?;
+        if detached.disk.instance != instance.uuid {
+            return Err(forbidden("members can only restore a disk to the instance that had it"));
+        }
+        check_same(change, &DeviceChange::attachment(detached.disk.uuid, detached.disk.index))
     }
 
     fn check_creation(&self, op: &InstanceCreate) -> Result<(), Fault> {
@@ -250,6 +299,10 @@ impl Rules<'_> {
             self.check_nic(&change.values)?;
         }
         for change in op.disks.iter().filter(|change| change.action != DeviceAction::Remove) {
+            if change.action == DeviceAction::Attach {
+                self.check_disk_restoration(change, instance)?;
+                continue;
+            }
             check_appends(change.action, &change.device)?;
             // It would get the cluster's template instead of the project's.
             if instance.disks.is_empty() {
@@ -271,6 +324,7 @@ impl Rules<'_> {
             hvparams: examined.hvparams,
             osparams: examined.osparams,
             settings: examined.settings,
+            use_bin: examined.use_bin,
             ..InstanceSetParams::new(examined.instance_name)
         };
         check_same(op, &allowed)

@@ -115,7 +115,7 @@ fn check_async_replica(scope: &Scope<'_>, instance: &Instance, findings: &mut Fi
 }
 
 fn check_detached_disks(scope: &Scope<'_>, findings: &mut Findings) {
-    for DetachedDisk { disk, owner, nodes, is_superseded, .. } in
+    for DetachedDisk { disk, owner, nodes, is_superseded, deletion, .. } in
         scope.state.detached.values().map(AsRef::as_ref)
     {
         for node in scope.nodes.iter().filter(|node| nodes.contains(&node.uuid)) {
@@ -133,7 +133,7 @@ fn check_detached_disks(scope: &Scope<'_>, findings: &mut Findings) {
                      lost, or else run `gantry instance drop-old-disks {owner}`"
                 );
                 findings.add_warning(Code::InstanceOldDisk, owner.as_str(), text, fix);
-            } else if defect == Some(&DiskDefect::Missing) {
+            } else if defect == Some(&DiskDefect::Missing) && deletion.is_none() {
                 let text = format!("its detached disk {} is missing on {}", disk.uuid, node.name);
                 let fix = format!("restore {} before you attach it", disk.location);
                 findings.add_warning(Code::InstanceMissingDisk, owner.as_str(), text, fix);

@@ -114,6 +114,13 @@ fn build_info(info: &ClusterInfo, zone: &TimeZone) -> Info {
     if cluster.settings.queue_drained {
         rows.push(("Job queue", Info::text("drained")));
     }
+    // Ganeti's scripts do not expect the row.
+    let bin = cluster.settings.bin;
+    if bin.is_for_ganeti || (bin.time.0 > 0 && bin != Default::default()) {
+        let users = if bin.is_for_ganeti { ", also for Ganeti's commands" } else { "" };
+        let time = gantry_model::config::async_replica::format_interval(bin.time);
+        rows.push(("Bin", Info::text(format!("{time}{users}"))));
+    }
     if cluster.settings.auto_failover {
         rows.push(("Automatic failover", Info::flag(true)));
     }

@@ -8,6 +8,7 @@ use gantry_framework::parse::ParseError;
 use gantry_framework::parse::arguments::{
     KeyValuesArgument, hypervisor_help, parse_key_values_argument,
 };
+use gantry_framework::parse::duration::parse_opcode_duration;
 use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::parse_nic_overrides;
 use gantry_framework::parse::params::{
@@ -16,6 +17,7 @@ use gantry_framework::parse::params::{
 use gantry_model::config::{JobPlacement, MasterIpChoice};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::DefaultsChange;
+use gantry_model::units::Seconds;
 
 use super::allocators::AllocatorArgs;
 use super::init::parse_pool_size;
@@ -56,6 +58,12 @@ pub(crate) struct Args {
     /// Automatically restart instances elsewhere when their node is confirmed dead
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     auto_failover: Option<Choice>,
+    /// How long the bin keeps deleted instances and disks, such as 3d; 0 deletes them at once
+    #[arg(long, value_name = "TIME", value_parser = parse_opcode_duration)]
+    bin_time: Option<Seconds>,
+    /// Use the bin also for Ganeti's commands and version 2 of the API
+    #[arg(long, value_name = "yes|no", hide_possible_values = true)]
+    bin_for_ganeti: Option<Choice>,
     /// IP address that always leads to the master
     #[arg(long, value_name = "ADDRESS|none", value_parser = parse_master_ip)]
     master_ip: Option<MasterIpChoice>,
@@ -122,6 +130,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         max_jobs_per_user: args.max_jobs_per_user,
         max_tracked_jobs: args.max_tracked_jobs,
         auto_failover: args.auto_failover.map(|choice| choice == Choice::Yes),
+        bin_time: args.bin_time,
+        bin_for_ganeti: args.bin_for_ganeti.map(|choice| choice == Choice::Yes),
         job_placement: args.job_placement.map(|placement| match placement {
             PlacementArg::Master => JobPlacement::Master,
             PlacementArg::Spread => JobPlacement::Spread,

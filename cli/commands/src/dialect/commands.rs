@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 
 use crate::instance::gantry::{create, delete, list, migrate, set, show, show_snapshot, stop};
 use crate::top::status;
-use crate::{job, manifest, node, storage};
+use crate::{bin, job, manifest, node, storage};
 
 /// Each is named by its noun and verb, and takes the place of a shared command with that name.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -27,6 +27,12 @@ pub(crate) enum GantryOnlyCommand {
     Migrate(migrate::Args),
     #[command(name = "instance delete")]
     Delete(delete::Args),
+    #[command(name = "bin list")]
+    ListBin(bin::list::Args),
+    #[command(name = "bin restore")]
+    Restore(bin::restore::Args),
+    #[command(name = "bin purge")]
+    Purge(bin::purge::Args),
     #[command(name = "snapshot show")]
     ShowSnapshot(show_snapshot::Args),
     #[command(name = "node show")]
@@ -52,6 +58,9 @@ impl GantryOnlyCommand {
             Self::Stop(args) => stop::run(ctx, args).await,
             Self::Migrate(args) => migrate::run(ctx, args).await,
             Self::Delete(args) => delete::run(ctx, args).await,
+            Self::ListBin(args) => bin::list::run(ctx, args).await,
+            Self::Restore(args) => bin::restore::run(ctx, args).await,
+            Self::Purge(args) => bin::purge::run(ctx, args).await,
             Self::ShowSnapshot(args) => show_snapshot::run(ctx, args).await,
             Self::ShowNode(args) => node::show::run(ctx, args).await,
             Self::ShowJob(args) => job::show::run(ctx, args).await,
@@ -65,6 +74,7 @@ impl GantryOnlyCommand {
             Self::Status(_) => "status",
             Self::Apply(_) => "apply",
             Self::Export(_) => "export",
+            Self::ListBin(_) | Self::Restore(_) | Self::Purge(_) => "bin",
             Self::ShowNode(_) => "node",
             Self::ShowJob(_) => "job",
             Self::AttachStorage(_) => "storage",

@@ -11,7 +11,7 @@ use crate::app::{allow_hyphen_values, build_command};
 /// What `gantry --help` lists. `gantry help --all` has the other commands.
 const OVERVIEW: &[(&str, &[&str])] = &[
     ("Get started", &["launch", "ssh", "status", "doctor"]),
-    ("Guests", &["instance", "snapshot", "backup", "image", "network", "firewall"]),
+    ("Guests", &["instance", "snapshot", "backup", "image", "network", "firewall", "bin"]),
     ("Cluster", &["cluster", "node", "storage", "repository", "job", "history"]),
     ("As code", &["apply", "export"]),
     ("Access", &["user", "project", "token"]),
@@ -26,6 +26,7 @@ const NOUN_DESCRIPTIONS: &[(&str, &str)] = &[
     ("instance", "Manage instances: virtual machines and containers"),
     ("snapshot", "Take snapshots of instances, and go back to them"),
     ("backup", "Back up and restore instances"),
+    ("bin", "Restore deleted instances and disks"),
     ("storage", "Attach storage, and show its free space"),
 ];
 

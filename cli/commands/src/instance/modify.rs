@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use gantry_framework::confirm::{asks_more_than_ganeti, confirm_or_abort};
 use gantry_framework::context::Context;
+use gantry_framework::dialect::Dialect;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_modify;
 use gantry_framework::options::{Allocator, JobArgs, parse_allocator};
@@ -24,6 +25,7 @@ use super::replicate::ReplicaArgs;
 use super::selection::{InstanceSelectionArgs, Target};
 use crate::os::hidden_parameters::parse_private_changes;
 use crate::os::parameters::parse_os_changes;
+use crate::recycle_bin;
 
 const NET_HELP: &str =
     "Change an interface: add[:KEY=VALUE], N:add, N:modify,KEY=VALUE, N:remove or remove";
@@ -103,6 +105,9 @@ pub(crate) struct Args {
     /// Do not ask for confirmation, and make the change even if the node could not run the instance
     #[arg(short, long)]
     force: bool,
+    /// Bypass the bin, and delete the data of removed disks at once
+    #[arg(long)]
+    purge: bool,
     /// Make the change even if it violates the instance policy
     #[arg(long)]
     ignore_ipolicy: bool,
@@ -154,6 +159,7 @@ pub(crate) struct Args {
 }
 
 fn build_opcode(
+    dialect: Dialect,
     args: Args,
     instance_name: InstanceName,
 ) -> Result<InstanceSetParams, CommandError> {
@@ -162,7 +168,9 @@ fn build_opcode(
     for (name, medium) in args.cdroms.parameters() {
         hvparams.get_or_insert_default().insert(name, medium);
     }
+    let removes_disk = args.disk.iter().any(|change| change.action == DeviceAction::Remove);
     Ok(InstanceSetParams {
+        use_bin: recycle_bin::use_bin(dialect, args.purge).filter(|_| removes_disk),
         beparams: args
             .backend_parameters
             .map(|pairs| parse_backend_changes(&pairs.0))
@@ -202,7 +210,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if args.replica.is_given() {
         return modify_replica(ctx, args).await;
     }
-    let opcode = |name: InstanceName| match build_opcode(args.clone(), name)? {
+    let dialect = ctx.dialect;
+    let opcode = |name: InstanceName| match build_opcode(dialect, args.clone(), name)? {
         op if op.changes_nothing() => {
             Err(CommandError::argument("Please give at least one of the parameters."))
         }
@@ -230,8 +239,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.record_typed_names(Resource::Instance, std::slice::from_ref(&name));
     let removes_disk = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
     if removes_disk && !op.force && job.takes_effect() && asks_more_than_ganeti(ctx) {
-        let question =
-            format!("This deletes a disk of instance {name} with all its data. Continue?");
+        let question = if recycle_bin::keeps_data(ctx, op.use_bin).await? {
+            format!("This puts a disk of instance {name} into the bin. Continue?")
+        } else {
+            format!("This deletes a disk of instance {name} with all its data. Continue?")
+        };
         confirm_or_abort(ctx, &question, "Delete the disk").await?;
     }
     let request = ctx.request(op, &job.op_options());
@@ -245,7 +257,7 @@ async fn modify_replica(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let name =
         InstanceName::new(name).map_err(|error| CommandError::argument(error.to_string()))?;
-    if !build_opcode(args.clone(), name.clone())?.changes_nothing() {
+    if !build_opcode(ctx.dialect, args.clone(), name.clone())?.changes_nothing() {
         return Err(CommandError::argument(
             "--replicate-to, --every and --max-loss cannot be combined with other changes",
         ));

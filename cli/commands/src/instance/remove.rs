@@ -13,7 +13,11 @@ use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRemove;
 use gantry_model::units::Millis;
 
+use crate::recycle_bin;
+
 /// Remove an instance and its disks
+///
+/// In the dialect of gantry, they go to the bin first; see `gantry bin`.
 ///
 /// Example: gantry instance remove --force web1
 #[derive(Clone, Debug, clap::Args)]
@@ -27,20 +31,32 @@ pub(crate) struct Args {
     /// Time for the guest to shut down
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
     shutdown_timeout: Millis,
-    /// Continue if the guest cannot be stopped or a disk cannot be removed
+    /// Continue if the guest cannot be stopped or a disk cannot be removed; implies --purge
     #[arg(long)]
     ignore_failures: bool,
+    /// Bypass the bin, and delete the data at once
+    #[arg(long)]
+    purge: bool,
     #[command(flatten)]
     pub(super) job: JobArgs,
 }
 
 impl Args {
-    pub(super) fn to_opcode(&self, instance_name: InstanceName) -> InstanceRemove {
+    pub(super) fn use_bin(&self, ctx: &Context<'_>) -> Option<bool> {
+        recycle_bin::use_bin(ctx.dialect, self.purge).map(|uses| uses && !self.ignore_failures)
+    }
+
+    pub(super) fn to_opcode(
+        &self,
+        ctx: &Context<'_>,
+        instance_name: InstanceName,
+    ) -> InstanceRemove {
         InstanceRemove {
             instance_name,
             shutdown_timeout: self.shutdown_timeout.into(),
             ignore_failures: self.ignore_failures,
             serial: None,
+            use_bin: self.use_bin(ctx),
         }
     }
 }
@@ -49,15 +65,19 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut resolved = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = resolved.pop().unwrap_or_else(|| args.instance_name.clone());
     if !args.force && args.job.takes_effect() {
-        let question = format!(
-            "This will remove the disks of instance {name} and all the data on them.\nContinue?"
-        );
+        let question = if recycle_bin::keeps_data(ctx, args.use_bin(ctx)).await? {
+            format!("This will stop instance {name} and put it into the bin.\nContinue?")
+        } else {
+            format!(
+                "This will remove the disks of instance {name} and all the data on them.\nContinue?"
+            )
+        };
         if !confirm(ctx, &question, &format!("Remove instance {name}")).await? {
             let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
             return Err(declined.hint("use --force to skip the question"));
         }
     }
-    let request = ctx.request(args.to_opcode(name), &args.job.op_options());
+    let request = ctx.request(args.to_opcode(ctx, name), &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use gantry_client::{ATTEMPT_TIMEOUT, Client, View};
 use gantry_framework::error::CommandError;
 use gantry_model::config::Cluster;
+use gantry_model::config::bin::BinEntry;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::messages::{QueryAccounts, QueryRepositories, cluster_path};
 use gantry_model::names::{ImageName, InstanceName, NetworkName, NodeName, ProjectName};
@@ -59,6 +60,8 @@ pub(super) struct Plan {
     pub(super) instances: Vec<InstanceView>,
     pub(super) images: Vec<ImageName>,
     pub(super) networks: Vec<NetworkName>,
+    /// Only purged if nothing else keeps the cluster.
+    pub(super) bin: Vec<BinEntry>,
     /// What the cluster has that `launch` has not made, or that something else uses.
     pub(super) others: Vec<String>,
 }
@@ -68,6 +71,7 @@ impl Plan {
         client: &Client,
         launches: &Launches,
         state_dir: &Path,
+        is_own_cluster: bool,
     ) -> Result<Self, CommandError> {
         let cluster = client.query_cluster().await?.cluster;
         let query = QueryAccounts { known: None };
@@ -114,8 +118,13 @@ impl Plan {
         plan.others
             .extend(kinds.iter().filter(|(_, exist)| *exist).map(|(kind, _)| (*kind).into()));
         if plan.others.is_empty() {
-            plan.others
-                .extend(plan.find_other_file(&cluster).map(|file| file.display().to_string()));
+            if is_own_cluster {
+                plan.bin = client.query_bin().await?;
+            }
+            if let Some(file) = plan.find_other_file(&cluster) {
+                plan.others.push(file.display().to_string());
+                plan.bin.clear();
+            }
         }
         Ok(plan)
     }
@@ -123,6 +132,7 @@ impl Plan {
     /// A file among the disks that belongs to none of the instances.
     fn find_other_file(&self, cluster: &Cluster) -> Option<PathBuf> {
         let disks = self.instances.iter().flat_map(|instance| &instance.disks);
+        let disks = disks.chain(self.bin.iter().flat_map(|entry| &entry.disks));
         let disks: Vec<String> = disks.map(ToString::to_string).collect();
         let dirs = [&cluster.file_storage_dir, &cluster.shared_file_storage_dir];
         let mut files = dirs.into_iter().flat_map(|dir| list_files(Path::new(dir)));
@@ -139,7 +149,11 @@ impl Plan {
         });
         let images = self.images.iter().map(|name| format!("image {name}"));
         let networks = self.networks.iter().map(|name| format!("network {name}"));
-        instances.chain(images).chain(networks).collect()
+        let bin = self
+            .bin
+            .iter()
+            .map(|entry| format!("{}, from the bin", crate::recycle_bin::describe(entry)));
+        instances.chain(bin).chain(images).chain(networks).collect()
     }
 
     /// An instance is only removed if it has not changed since the plan was made.
@@ -153,9 +167,11 @@ impl Plan {
                 shutdown_timeout: Seconds(Millis(0)),
                 ignore_failures: false,
                 serial: Some(instance.serial_no),
+                use_bin: Some(false),
             };
             ops.push(remove.into());
         }
+        ops.extend(self.bin.iter().map(|entry| entry.purge(false)));
         ops.extend(self.images.iter().map(|name| ImageRemove { image_name: name.clone() }.into()));
         ops.extend(
             self.networks.iter().map(|name| NetworkRemove { network_name: name.clone() }.into()),

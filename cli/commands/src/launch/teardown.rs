@@ -64,8 +64,8 @@ async fn tear_down(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError
     let uuid = client.query_cluster().await?.cluster.uuid;
     let mut launches = Launches::read(&Profile::new(ctx, uuid)?)?;
     launches.finish_interrupted_job(ctx).await?;
-    let plan = Plan::make(&client, &launches, &state_dir).await?;
     let is_own = home::is_own_cluster(ctx)?;
+    let plan = Plan::make(&client, &launches, &state_dir, is_own).await?;
     let destroys = is_own && plan.others.is_empty();
 
     let mut lines = plan.lines();
@@ -75,7 +75,7 @@ async fn tear_down(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError
     if !lines.is_empty() && !args.force {
         let question = format!("This removes for good:\n  {}\nContinue?", lines.join("\n  "));
         confirm_or_abort(ctx, &question, "Remove them").await?;
-        if Plan::make(&client, &launches, &state_dir).await? != plan {
+        if Plan::make(&client, &launches, &state_dir, is_own).await? != plan {
             return Err(changed_meanwhile());
         }
     }
@@ -83,7 +83,7 @@ async fn tear_down(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError
         run_job(ctx, op).await?;
     }
     if destroys {
-        if Plan::make(&client, &launches, &state_dir).await? != Plan::default() {
+        if Plan::make(&client, &launches, &state_dir, is_own).await? != Plan::default() {
             return Err(changed_meanwhile());
         }
         run_job(ctx, ClusterDestroy {}.into()).await?;

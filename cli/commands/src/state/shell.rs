@@ -154,6 +154,7 @@ impl Shell {
                     shutdown_timeout: SHUTDOWN_TIMEOUT,
                     ignore_failures: true,
                     serial: None,
+                    use_bin: Some(false),
                 };
                 (op.into(), format!("This stops {name} and deletes its disks too. Continue?"))
             }

@@ -31,7 +31,7 @@ fn no_command_of_ganetis_dialect_is_lost() {
         all_commands(root).iter().filter(|(_, command)| !command.has_subcommands()).count()
     };
     // `status`, `cluster balance`, `storage attach`, and `show` for seven nouns.
-    assert_eq!(n_leaves(&build_gantry_command()), n_leaves(&build_command(Program::Gantry)) + 10);
+    assert_eq!(n_leaves(&build_gantry_command()), n_leaves(&build_command(Program::Gantry)) + 16);
 }
 
 #[test]
@@ -100,8 +100,8 @@ async fn both_dialects_submit_the_same_opcodes() {
             "gantry instance set web1 --memory 2G --add-disk 5G --cpu-model host",
             "gnt-instance modify -B memory=2G --disk add:size=5G -H cpu_type=host web1",
         ),
-        ("gantry vm rm web1 -y", "gnt-instance remove -f web1"),
-        ("gantry --yes instances delete web1", "gnt-instance remove -f web1"),
+        ("gantry vm rm web1 -y --purge", "gnt-instance remove -f --purge web1"),
+        ("gantry --yes instances delete --purge web1", "gnt-instance remove -f --purge web1"),
         ("gantry stop web1 --force -y", "gnt-instance shutdown --timeout 0 web1"),
         ("gantry tag web1 prod", "gnt-instance add-tags web1 prod"),
         ("gantry restart web1", "gnt-instance reboot web1"),

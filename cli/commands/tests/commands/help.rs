@@ -100,7 +100,7 @@ fn every_tool_is_a_command_of_placement() {
 /// A command is named after the file of its logical unit, apart from the exceptions listed here.
 #[test]
 fn every_opcode_has_a_command() {
-    let gantry = gantry();
+    let dialects = [gantry(), gantry_commands::build_gantry_command()];
     for (op_id, stem) in OpCode::ALL {
         let path = match *stem {
             "instance/create" => "instance/add".to_owned(),
@@ -110,6 +110,8 @@ fn every_opcode_has_a_command() {
             "async_replica/set" => "instance/modify".to_owned(),
             "async_replica/replicate" => "instance/replicate".to_owned(),
             "async_replica/drop_old_disks" => "instance/drop-old-disks".to_owned(),
+            "recycle_bin/undelete" => "bin/restore".to_owned(),
+            "recycle_bin/purge_disk" => "bin/purge".to_owned(),
             "instance/take_snapshot" => "instance/snapshot".to_owned(),
             "backup/prepare" => "backup/move".to_owned(),
             "cluster/query" => "cluster/info".to_owned(),
@@ -124,9 +126,9 @@ fn every_opcode_has_a_command() {
             "test/delay" => "debug/delay".to_owned(),
             stem => stem.replace('_', "-"),
         };
-        let found =
-            path.split('/').try_fold(&gantry, |command, word| command.find_subcommand(word));
-        assert!(found.is_some(), "{op_id}");
+        let has_command =
+            |root| path.split('/').try_fold(root, clap::Command::find_subcommand).is_some();
+        assert!(dialects.iter().any(has_command), "{op_id}");
     }
 }
 

@@ -146,7 +146,9 @@ pub(super) async fn remove_all(cluster: &DemoCluster, print: Printer<'_>) {
         cluster.poll(&statuses, REMOVAL_TIMEOUT, is_idle).await?;
         let names = cluster.query(&["instance", "list", "--no-headers", "-o", "name"]).await?;
         for name in names.split_whitespace() {
-            cluster.run(&["instance", "delete", "--yes", "--shutdown-timeout", "0", name]).await?;
+            let delete =
+                ["instance", "delete", "--yes", "--purge", "--shutdown-timeout", "0", name];
+            cluster.run(&delete).await?;
         }
         Ok::<(), DaemonError>(())
     };

@@ -50,6 +50,8 @@ const PHRASES: &[(&str, &str)] = &[
     ("INSTANCE_CREATE", "Create instance"),
     ("INSTANCE_DEACTIVATE_DISKS", "Deactivate the disks of"),
     ("INSTANCE_DROP_OLD_DISKS", "Delete the old disks of"),
+    ("INSTANCE_UNDELETE", "Restore instance"),
+    ("DISK_PURGE", "Purge disk"),
     ("INSTANCE_FAILOVER", "Fail over instance"),
     ("INSTANCE_GROW_DISK", "Grow a disk of"),
     ("INSTANCE_HAND_OVER", "Hand over instance"),

@@ -52,7 +52,11 @@ async fn query_catalog(
     instance_name: Option<InstanceName>,
     backup: Option<BackupId>,
 ) -> ApiResult<Vec<api::Backup>> {
-    let op = BackupCatalog { repository: Some(repository.clone()), instance_name, backup: backup.map(|id| id.to_string()) };
+    let op = BackupCatalog {
+        repository: Some(repository.clone()),
+        instance_name,
+        backup: backup.map(|id| id.to_string()),
+    };
     let mut rows = match run_query(call, op).await {
         // For the command line, an instance without backups is a typing error.
         Err(error) if error.code == "wrong_input" => Vec::new(),
@@ -187,7 +191,9 @@ pub(crate) async fn restore_as_new(call: Arc<Call>, request: api::RestoreAsNew) 
 }
 
 pub(crate) async fn update(call: Arc<Call>, patch: api::BackupPatch) -> Opcodes {
-    if find(&call).await?.is_protected == patch.is_protected {
+    let backup = find(&call).await?;
+    super::names::check_body_matches(&call, &backup)?;
+    if backup.is_protected == patch.is_protected {
         return Ok(Vec::new());
     }
     one(BackupProtect {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use gantry_api as api;
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::BackendOverrides;
+use gantry_model::units::{Millis, Seconds};
 use serde_json::json;
 
 use crate::call::Call;
@@ -41,6 +42,8 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Cluster>> {
             .map(|(template, own)| (template, views::parameters(own)))
             .collect(),
         auto_failover: cluster.settings.auto_failover,
+        bin_time_s: cluster.settings.bin.time.seconds(),
+        bin_for_ganeti: cluster.settings.bin.is_for_ganeti,
         max_running_jobs: cluster.max_running_jobs,
         backend_parameters: views::parameters(views::object(json!(cluster.beparams))),
         node_parameters: views::parameters(views::object(json!(cluster.settings.ndparams))),
@@ -61,6 +64,10 @@ pub(crate) async fn update(_: Arc<Call>, patch: api::ClusterPatch) -> Opcodes {
     }
     let hypervisors = patch.hypervisors.map(|names| parse_list("/hypervisors", &names));
     let templates = patch.disk_templates.map(|names| parse_list("/disk_templates", &names));
+    let bin_time = patch.bin_time_s.map(|seconds| Millis(u64::from(seconds) * 1_000));
+    if bin_time > Some(Seconds::MAX) {
+        return Err(ApiError::invalid("/bin_time_s", "it must be at most 366 days"));
+    }
     one(ClusterSetParams {
         enabled_hypervisors: hypervisors.transpose()?,
         enabled_disk_templates: templates.transpose()?,
@@ -68,6 +75,8 @@ pub(crate) async fn update(_: Arc<Call>, patch: api::ClusterPatch) -> Opcodes {
         file_storage_dir: patch.file_storage_dir,
         shared_file_storage_dir: patch.shared_file_storage_dir,
         auto_failover: patch.auto_failover,
+        bin_time: bin_time.map(Seconds),
+        bin_for_ganeti: patch.bin_for_ganeti,
         max_running_jobs: patch.max_running_jobs,
         beparams,
         ndparams: non_empty(patch.node_parameters),

@@ -12,8 +12,8 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::messages::{DiskDetails, InstanceDetails, NicDetails};
 use gantry_model::names::NetworkName;
 use gantry_model::opcodes::{
-    DeviceChange, DiskValues, InstanceActivateDisks, InstanceReplaceDisks, InstanceSetParams,
-    NicRequest, ReplaceMode,
+    DeviceChange, InstanceActivateDisks, InstanceReplaceDisks, InstanceSetParams, NicRequest,
+    ReplaceMode,
 };
 use gantry_model::units::MiB;
 use uuid::Uuid;
@@ -79,7 +79,8 @@ pub(crate) async fn show_disk(call: Call) -> ApiResult<Json<api::Disk>> {
 }
 
 pub(crate) async fn add_disk(call: Arc<Call>, new: api::NewDisk) -> Opcodes {
-    change_disk(&call, devices::add_disk(new)?)
+    let disks = vec![devices::add_disk(new)?];
+    one(InstanceSetParams { disks, ..InstanceSetParams::new(call.instance_name()?) })
 }
 
 pub(crate) async fn grow_disk(call: Arc<Call>, patch: api::DiskPatch) -> Opcodes {
@@ -89,11 +90,11 @@ pub(crate) async fn grow_disk(call: Arc<Call>, patch: api::DiskPatch) -> Opcodes
 }
 
 pub(crate) async fn delete_disk(call: Arc<Call>, _: NoBody) -> Opcodes {
-    change_disk(&call, devices::removal(find_disk(&call).await?.uuid))
-}
-
-fn change_disk(call: &Call, change: DeviceChange<DiskValues>) -> Opcodes {
-    one(InstanceSetParams { disks: vec![change], ..InstanceSetParams::new(call.instance_name()?) })
+    one(InstanceSetParams {
+        disks: vec![devices::removal(find_disk(&call).await?.uuid)],
+        use_bin: Some(!call.flag("purge")),
+        ..InstanceSetParams::new(call.instance_name()?)
+    })
 }
 
 pub(crate) async fn activate_disks(call: Arc<Call>, _: NoBody) -> Opcodes {

@@ -3,6 +3,7 @@
 //! Times are in RFC 3339, sizes are in MiB unless a name says bytes, and unknown values are null.
 
 pub(crate) mod backups;
+pub(crate) mod bin;
 pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod console;
@@ -48,8 +49,13 @@ fn json_with_etag(call: &Call, prefix: &str, value: &impl Serialize) -> HttpResp
     if call.route.method != "GET" {
         return response::bytes(JSON, body);
     }
-    let tag = format!("\"{prefix}{}\"", gantry_wire::hex(&crate::sha256(&[body.as_bytes()])[..12]));
+    let tag = format!("\"{prefix}{}\"", hash_body(&body));
     respond_if_modified(&call.headers, &tag, || response::bytes(JSON, body))
+}
+
+/// The end of an ETag.
+fn hash_body(body: &str) -> String {
+    gantry_wire::hex(&crate::sha256(&[body.as_bytes()])[..12])
 }
 
 pub(crate) fn respond_if_modified(

@@ -53,7 +53,11 @@ fn deletion(
     Some(match object.clone() {
         ObjectRef::Instance(name) => {
             let uuid = cluster.instances.get(name.as_str())?.uuid;
-            let mut op = OpRequest::from(requests::instances::delete(name.clone()));
+            let has_bin = cluster.configuration.cluster.settings.bin.takes(Some(true));
+            details.push(
+                if has_bin { "it goes to the bin" } else { "all its data is lost" }.to_owned(),
+            );
+            let mut op = OpRequest::from(requests::instances::delete(name.clone(), true));
             op.common.expected.push(Precondition::Instance { name, uuid });
             (ApplyStage::DeletedInstances, Work::Job(vec![op]))
         }

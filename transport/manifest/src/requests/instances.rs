@@ -17,6 +17,10 @@ use super::{Defaults, tag_changes};
 use crate::blame::child;
 use crate::{InputError, parse, parse_optional};
 
+/// How long a guest may take to shut down before it goes to the bin. One that ignores the request
+/// delays its deletion by this much.
+const BIN_SHUTDOWN_TIMEOUT: Millis = Millis(30_000);
+
 /// The opcode that creates an instance. A password must have been hashed into the user data.
 pub fn create(
     mut new: api::NewInstance,
@@ -162,11 +166,11 @@ pub fn update(patch: api::InstancePatch, current: &Current) -> Result<Vec<OpRequ
     Ok(ops)
 }
 
-/// The opcode that deletes an instance. Its guest gets no time to shut down, because its disks are
-/// removed anyway.
+/// The opcode that deletes an instance. Its guest only gets time to shut down if the disks stay.
 #[must_use]
-pub fn delete(name: InstanceName) -> InstanceRemove {
-    InstanceRemove { shutdown_timeout: Seconds(Millis(0)), ..InstanceRemove::new(name) }
+pub fn delete(name: InstanceName, use_bin: bool) -> InstanceRemove {
+    let shutdown_timeout = Seconds(if use_bin { BIN_SHUTDOWN_TIMEOUT } else { Millis(0) });
+    InstanceRemove { shutdown_timeout, use_bin: Some(use_bin), ..InstanceRemove::new(name) }
 }
 
 /// The hypervisor parameter that puts an ISO into the first drive, or empties it.

@@ -90,6 +90,7 @@ pub(super) fn is_covered(instance: &Instance, repository: &Repository) -> bool {
         && repository.copy_of.is_none()
         && !is_drill_copy(instance)
         && instance.forthcoming.is_none()
+        && instance.deleted.is_none()
         && repository.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
 }
 

@@ -128,12 +128,17 @@ pub(super) fn rows<'a>(
 ) -> Rows<'a, Instance> {
     if names.is_empty() {
         let instances = state.instances.values().map(Arc::as_ref);
+        let instances = instances.filter(|instance| instance.deleted.is_none());
         let rank = |instance: &'a Instance| unique_nice_key(instance.name.as_str());
         return Rows::sorted(instances, last_key(from).map(unique_nice_key), rank, |instance| {
             instance.name.to_string()
         });
     }
     Rows::by_name(names, from, |(_, name)| match state.find_instance(name) {
+        // For a client that knows it by its UUID, an instance in the bin is gone.
+        Ok(instance) if instance.deleted.is_some() && instance.name.as_str() != name => {
+            Err(not_found_fault("Instance", name))
+        }
         Ok(instance) => Ok(Row::Found(instance.as_ref())),
         Err(fault) if fault.code == FaultCode::UnknownEntity => {
             Err(not_found_fault("Instance", name))

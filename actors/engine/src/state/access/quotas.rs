@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::accounts::{QuotaClaim, Resources};
+use gantry_model::accounts::{QuotaClaim, QuotaKind, Resources};
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::ProjectName;
@@ -25,15 +25,17 @@ impl ClusterState {
     #[must_use]
     pub fn claims_until(&self, after: &Self) -> Vec<QuotaClaim> {
         let versions = self.instances.diff(&after.instances).flat_map(|item| match item {
-            DiffItem::Add(_, only) | DiffItem::Remove(_, only) => vec![only],
-            DiffItem::Update { old: (_, old), new: (_, new) } => vec![old, new],
+            DiffItem::Add(_, new) => vec![(after, new)],
+            DiffItem::Remove(_, old) => vec![(self, old)],
+            DiffItem::Update { old: (_, old), new: (_, new) } => vec![(self, old), (after, new)],
         });
-        let claims = versions.filter_map(|instance| {
-            Some(QuotaClaim {
-                project: instance.settings.project.clone()?,
-                instance: instance.uuid,
-                resources: Resources::of(self.cluster.as_ref()?, instance),
-            })
+        let claims = versions.filter_map(|(state, instance)| {
+            let project = instance.settings.project.clone()?;
+            let deleted =
+                state.deleted_disks_in(&project).filter(|(owner, _)| *owner == instance.uuid);
+            let own = Resources::of(self.cluster.as_ref()?, instance);
+            let resources = deleted.map(|(_, size)| size).chain([own]).sum();
+            Some(QuotaClaim { project, instance: instance.uuid, resources })
         });
         claims.collect()
     }
@@ -56,9 +58,10 @@ impl ClusterState {
             if added > limit.saturating_sub(used) {
                 let text = format!(
                     "project {} has a quota of {limit} {}; it uses {used}, and this needs {added} \
-                     more",
+                     more{}",
                     claim.project,
-                    kind.unit()
+                    kind.unit(),
+                    self.describe_share_of_bin(&claim.project, kind)
                 );
                 let fault = Fault::new(FaultCode::InsufficientResources, text);
                 return Err(fault.with_detail(FaultDetail::ClaimRefused(Some(kind))));
@@ -67,11 +70,37 @@ impl ClusterState {
         Ok(())
     }
 
+    fn describe_share_of_bin(&self, project: &ProjectName, kind: QuotaKind) -> String {
+        let Some(cluster) = &self.cluster else { return String::new() };
+        let instances = self.instances_in_project(project).into_iter();
+        let instances = instances.filter(|instance| instance.deleted.is_some());
+        let disks = self.deleted_disks_in(project).map(|(_, size)| size);
+        let in_bin: Resources = instances.map(|one| Resources::of(cluster, one)).chain(disks).sum();
+        match in_bin.get(kind) {
+            0 => String::new(),
+            amount => format!("; purging its part of the bin would free {amount}"),
+        }
+    }
+
+    /// Each disk in the bin counts for the instance that it was taken from.
+    fn deleted_disks_in(
+        &self,
+        project: &ProjectName,
+    ) -> impl Iterator<Item = (InstanceUuid, Resources)> {
+        let disks = self.detached.values();
+        let disks = disks.filter(move |one| self.project_of_deleted_disk(one) == Some(project));
+        disks.map(|one| (one.disk.instance, Resources::of_disk(one.disk.size)))
+    }
+
     fn usage_by_instance(&self, project: &ProjectName) -> BTreeMap<InstanceUuid, Resources> {
         let mut usage = BTreeMap::<InstanceUuid, Resources>::new();
         let Some(cluster) = &self.cluster else { return usage };
         for instance in self.instances_in_project(project) {
             usage.insert(instance.uuid, Resources::of(cluster, instance));
+        }
+        for (owner, size) in self.deleted_disks_in(project) {
+            let counted = usage.entry(owner).or_default();
+            *counted = [*counted, size].into_iter().sum();
         }
         let jobs = self.unfinished.iter().filter_map(|job| self.jobs.get(job));
         let ops = jobs.flat_map(|job| &job.ops).filter(|op| !op.status.is_final());

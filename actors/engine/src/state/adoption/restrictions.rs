@@ -178,6 +178,7 @@ fn check_instance_change(known: &GanetiParameters, change: &InstanceChange) -> V
         InstanceChange::AsyncReplica(replica) => {
             forbid_if(replica.is_some(), "asynchronous replicas")
         }
+        InstanceChange::Deleted(deleted) => forbid_if(deleted.is_some(), "a bin"),
         InstanceChange::Settings(settings) => check_settings(settings),
         InstanceChange::Hardware(hardware) => check_hardware(known, hardware),
         InstanceChange::AdminState(_)
@@ -229,6 +230,7 @@ fn check_cluster(known: &GanetiParameters, cluster: &Cluster) -> Verdict {
     let settings = &cluster.settings;
     forbid_if(cluster.nicparams.mode == NicMode::User, "mode=user")?;
     forbid_if(settings.auto_failover, "automatic failover")?;
+    forbid_if(settings.bin.time.0 > 0, "a bin")?;
     forbid_if(settings.job_placement != JobPlacement::Master, "jobs on other nodes")?;
     forbid_if(settings.master_ip.is_none(), "no master IP")?;
     check_levels(&settings.ndparams, &settings.diskparams)?;

@@ -30,6 +30,7 @@ impl ClusterState {
         self.check_deltas_for_ganeti(deltas)?;
         let mut changed = self.clone();
         for delta in deltas {
+            changed.release_from_bin(delta);
             changed.apply_delta(delta, at)?;
             changed.refresh_links_after(delta);
             changed.track_owner(delta);
@@ -364,7 +365,7 @@ impl ClusterState {
     /// Reserves the MAC addresses, ports and IP addresses of an instance. Two concurrent jobs may
     /// have chosen the same one, in which case the second is refused.
     pub(super) fn reserve_resources(&mut self, instance: &Instance) -> Result<(), Fault> {
-        for nic in &instance.nics {
+        for nic in instance.reserved_nics() {
             if self.macs.insert(nic.mac, instance.uuid).is_some() {
                 let text = format!("MAC address {} already in use in cluster", nic.mac);
                 return refuse(FaultCode::ResourceNotUnique, text);
@@ -375,7 +376,7 @@ impl ClusterState {
     }
 
     pub(super) fn release_resources(&mut self, instance: &Instance) {
-        for nic in &instance.nics {
+        for nic in instance.reserved_nics() {
             self.macs.remove(&nic.mac);
         }
         self.release_ports(instance.uuid, instance.ports());
@@ -450,6 +451,7 @@ impl ClusterState {
             InstanceChange::Snapshots(snapshots) => instance.snapshots.clone_from(snapshots),
             InstanceChange::AsyncReplica(replica) => instance.async_replica.clone_from(replica),
             InstanceChange::Identity(identity) => instance.machine.identity = *identity,
+            InstanceChange::Deleted(deleted) => instance.deleted.clone_from(deleted),
             InstanceChange::Settings(settings) => instance.settings.clone_from(settings),
             InstanceChange::FormerAddresses(former) => instance.former_addresses.clone_from(former),
             InstanceChange::Hardware(hardware) => {
@@ -501,6 +503,12 @@ impl ClusterState {
                     network_port,
                     ..Instance::clone(&current)
                 })
+            }
+            InstanceChange::Deleted(deleted) => {
+                let Some(current) = lookup(self) else { return Ok(()) };
+                self.release_resources(&current);
+                let deleted = deleted.clone();
+                self.reserve_resources(&Instance { deleted, ..Instance::clone(&current) })
             }
             InstanceChange::AsyncReplica(Some(replica)) => lookup(self).map_or(Ok(()), |current| {
                 self.check_instance_nodes(current.primary, Some(replica.node))

@@ -11,7 +11,8 @@ use crate::state::ClusterState;
 use crate::state::find::refuse;
 
 impl ClusterState {
-    /// Returns all detached disks with their secrets redacted, each with the names of its nodes.
+    /// Returns the detached disks that are not in the bin, without their secrets, each with the
+    /// names of its nodes.
     #[must_use]
     pub fn detached_disks(&self) -> Vec<(DetachedDisk, Vec<String>)> {
         let with_node_names = |detached: &Arc<DetachedDisk>| {
@@ -19,7 +20,7 @@ impl ClusterState {
             redacted.disk.location.redact();
             (redacted, detached.nodes.iter().map(|node| self.name_of_node(*node)).collect())
         };
-        self.detached.values().map(with_node_names).collect()
+        self.detached.values().filter(|one| one.deletion.is_none()).map(with_node_names).collect()
     }
 
     /// Checks that a node, or the whole cluster, has no detached disk.
@@ -37,6 +38,13 @@ impl ClusterState {
         let owner = &found.owner;
         let location =
             node.map_or("the cluster".into(), |node| format!("node {}", self.name_of_node(node)));
+        if found.deletion.is_some() {
+            let text = format!(
+                "{location} still has a disk of instance {owner} in the bin; `gantry bin purge \
+                 {disk}` deletes it"
+            );
+            return refuse(FaultCode::WrongState, text);
+        }
         let text = format!(
             "{location} still has a disk that was detached from instance {owner}; to delete it, \
              run `gnt-instance modify --disk attach:uuid={disk} INSTANCE` and remove it there"

@@ -41,7 +41,7 @@ impl ClusterState {
         let Some(cluster) = self.cluster.as_ref().filter(|_| image.kind == ImageKind::Iso) else {
             return Ok(());
         };
-        for instance in self.instances.values() {
+        for instance in self.instances.values().filter(|instance| instance.deleted.is_none()) {
             if let HvParams::Kvm(params) = cluster.hvparams_of(instance)
                 && params.stored_isos().any(|name| name == image.name.as_str())
             {

@@ -27,6 +27,7 @@ pub struct InstanceIndex {
     with_secondary: OrdSet<InstanceUuid>,
     with_async_replica: OrdSet<InstanceUuid>,
     with_snapshot_schedule: OrdSet<InstanceUuid>,
+    deleted: OrdSet<InstanceUuid>,
     projects: OrdSet<(ProjectName, InstanceUuid)>,
 }
 
@@ -65,6 +66,13 @@ impl ClusterState {
     pub(crate) fn instances_with_snapshot_schedule(&self) -> Vec<&Instance> {
         let index = self.current_instance_index();
         self.look_up_instances(index.with_snapshot_schedule.iter().copied())
+    }
+
+    /// Returns the instances in the bin, ordered by UUID.
+    #[must_use]
+    pub fn deleted_instances(&self) -> Vec<&Instance> {
+        let index = self.current_instance_index();
+        self.look_up_instances(index.deleted.iter().copied())
     }
 
     /// Returns the instances of a project, ordered by UUID.
@@ -106,7 +114,7 @@ impl InstanceIndex {
     }
 
     fn insert(&mut self, uuid: InstanceUuid, instance: &Instance) {
-        for ip in instance.nics.iter().flat_map(Nic::addresses) {
+        for ip in instance.reserved_nics().flat_map(Nic::addresses) {
             self.addresses.insert((ip, uuid));
         }
         if !instance.former_addresses.is_empty() {
@@ -114,6 +122,9 @@ impl InstanceIndex {
         }
         if let Some(project) = &instance.settings.project {
             self.projects.insert((project.clone(), uuid));
+        }
+        if instance.deleted.is_some() {
+            self.deleted.insert(uuid);
         }
         if instance.secondary.is_some() {
             self.with_secondary.insert(uuid);
@@ -127,7 +138,7 @@ impl InstanceIndex {
     }
 
     fn remove(&mut self, uuid: InstanceUuid, instance: &Instance) {
-        for ip in instance.nics.iter().flat_map(Nic::addresses) {
+        for ip in instance.reserved_nics().flat_map(Nic::addresses) {
             self.addresses.remove(&(ip, uuid));
         }
         if let Some(project) = &instance.settings.project {
@@ -135,6 +146,7 @@ impl InstanceIndex {
         }
         self.with_former_addresses.remove(&uuid);
         self.with_secondary.remove(&uuid);
+        self.deleted.remove(&uuid);
         self.with_async_replica.remove(&uuid);
         self.with_snapshot_schedule.remove(&uuid);
     }

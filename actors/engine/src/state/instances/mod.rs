@@ -1,6 +1,7 @@
 //! Instances and their disks: indexes, guest state changes, replicas and images.
 
 mod async_replicas;
+mod bin;
 pub(super) mod detached;
 pub(super) mod grants;
 pub(super) mod images;

@@ -58,7 +58,7 @@ impl ClusterState {
                 created.push(Created::Disk { instance: old.name.clone(), uuid: disk.uuid.0 });
             }
         }
-        for nic in nics.iter().filter(|nic| old.nics.iter().all(|old| old.uuid != nic.uuid)) {
+        for nic in nics.iter().filter(|nic| old.reserved_nics().all(|old| old.uuid != nic.uuid)) {
             created.push(Created::Interface { instance: old.name.clone(), uuid: nic.uuid.0 });
         }
         created

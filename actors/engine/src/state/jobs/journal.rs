@@ -163,6 +163,9 @@ impl ClusterState {
             let last_job = self.last_job;
             created = self.created_by(deltas);
             self.change_config(deltas, at)?;
+            if let Some(job) = self.jobs.get(&entry.job).cloned() {
+                self.record_deleter(deltas, job.origin());
+            }
             if self.last_job != last_job {
                 self.link_follow_ups(entry, op_idx, last_job.next())?;
             }

@@ -127,6 +127,7 @@ pub(crate) fn instance(number: u8) -> Instance {
         tags: Vec::new(),
         network_port: None,
         machine: Default::default(),
+        deleted: None,
         profile: None,
         forthcoming: None,
     }

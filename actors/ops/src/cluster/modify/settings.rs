@@ -71,6 +71,8 @@ pub(super) fn apply(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fau
     set(&mut new.shared_file_storage_dir, &op.shared_file_storage_dir.as_ref().map(trim_slashes));
     let settings = &mut new.settings;
     set(&mut settings.auto_failover, &op.auto_failover);
+    set(&mut settings.bin.time, &op.bin_time.map(|time| time.0));
+    set(&mut settings.bin.is_for_ganeti, &op.bin_for_ganeti);
     set(&mut settings.job_placement, &op.job_placement);
     set(&mut settings.default_iallocator, &op.default_iallocator);
     set(&mut settings.default_iallocator_params, &op.default_iallocator_params);

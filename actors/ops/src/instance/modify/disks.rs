@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::bin::Deletion;
 use gantry_model::config::disks::{
     DiskKind, DiskLocation, NewDisk, PROVIDER, StoragePool, check_ext_params,
 };
@@ -167,7 +168,9 @@ pub(super) fn plan_changes(
                 continue;
             }
             DeviceAction::Remove | DeviceAction::Detach => {
-                remove_or_detach(list_index, change.action == DeviceAction::Detach, plan)?;
+                let deletion =
+                    crate::recycle_bin::plan_deletion(state, facts, &plan.old, op.use_bin);
+                remove_or_detach(list_index, change.action, deletion, plan)?;
                 continue;
             }
         };
@@ -221,16 +224,28 @@ fn change_provider_parameters(
     Ok(())
 }
 
-fn remove_or_detach(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), Fault> {
+/// `deletion` is set if a removed disk goes to the bin.
+fn remove_or_detach(
+    list_index: usize,
+    action: DeviceAction,
+    deletion: Option<Deletion>,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let detaches = action == DeviceAction::Detach;
+    let deletion = deletion.filter(|_| !detaches);
     let disk = plan.new.disks.remove(list_index);
     let old = &plan.old;
-    if keeps_data {
+    if detaches || deletion.is_some() {
         if disk.growth.is_some() || old.disks.iter().all(|old_disk| old_disk.uuid != disk.uuid) {
-            let text =
-                format!("disk {list_index} cannot be detached while it is being created or grown");
+            let text = format!(
+                "disk {list_index} cannot be detached or kept while it is being created or grown"
+            );
             return Err(wrong_state(text));
         }
-        plan.log_lines.push(format!(" - INFO: The detached disk has the UUID {}", disk.uuid));
+        plan.log_lines.push(match deletion {
+            Some(_) => format!(" - INFO: `gantry bin restore {}` brings the disk back", disk.uuid),
+            None => format!(" - INFO: The detached disk has the UUID {}", disk.uuid),
+        });
         let nodes = old.nodes().filter(|_| !disk.template().is_reachable_everywhere()).collect();
         let device = old.machine.devices.disks.get(&disk.stable_id());
         let serial = device.and_then(|device| device.serial.clone());
@@ -240,9 +255,10 @@ fn remove_or_detach(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Res
             nodes,
             serial,
             is_superseded: false,
+            deletion,
         });
     }
-    plan.report_change(format!("disk/{list_index}"), if keeps_data { "detach" } else { "remove" });
+    plan.report_change(format!("disk/{list_index}"), if detaches { "detach" } else { "remove" });
     Ok(())
 }
 
@@ -254,6 +270,7 @@ fn attach(
 ) -> Result<Disk, Fault> {
     let DetachedDisk { disk, owner, nodes, .. } = find_detached(values, state)?;
     let old = &plan.old;
+    crate::recycle_bin::check_restorable(state, disk)?;
     if disk.damage.is_some() && old.admin_state == AdminState::Up {
         let text = format!(
             "disk {} is lost, partly restored or partly installed, so only a stopped instance can \

@@ -59,6 +59,7 @@ impl Importer<'_> {
                 nodes,
                 serial: None,
                 is_superseded: false,
+                deletion: None,
             };
             self.add(
                 format!("disk {}", source.uuid),

@@ -84,6 +84,7 @@ impl Importer<'_> {
             tags: sort_tags(&source.tags),
             network_port: source.network_port,
             machine: Machine::for_ganeti(),
+            deleted: None,
             profile: None,
             forthcoming: None,
         };

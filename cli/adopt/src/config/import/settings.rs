@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::bin::BinSettings;
 use gantry_model::config::disks::DiskOverrides;
 use gantry_model::config::os::OsSettings;
 use gantry_model::config::{
@@ -10,6 +11,7 @@ use gantry_model::config::{
 };
 use gantry_model::ids::Serial;
 use gantry_model::params::{HvOverrides, HypervisorDefaults, HypervisorKind, InheritedOverrides};
+use gantry_model::units::Millis;
 
 use crate::config::format::{self, AF_INET6, Parameters, to_text};
 use crate::report::Report;
@@ -64,6 +66,8 @@ fn convert_settings(cluster: &format::Cluster, report: &mut Report) -> ClusterSe
         );
     }
     ClusterSettings {
+        // Ganeti would not understand its entries if the cluster is handed back.
+        bin: BinSettings { time: Millis(0), is_for_ganeti: false },
         master_ip: Some(cluster.master_ip),
         master_netdev: Some(cluster.master_netdev.clone()),
         master_netmask: Some(cluster.master_netmask),

@@ -389,6 +389,7 @@ impl SettingsArgs {
             os: gantry_model::config::os::OsSettings::default(),
             // There are no other nodes yet.
             auto_failover: false,
+            bin: Default::default(),
             job_placement: JobPlacement::Master,
         })
     }

@@ -40,10 +40,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return remove::run(ctx, first).await;
     }
     if !first.force && first.job.takes_effect() {
-        confirm_all(ctx, "deletion", &selected, "All data on their disks will be lost.\n").await?;
+        let keeps_data = crate::recycle_bin::keeps_data(ctx, first.use_bin(ctx)).await?;
+        let effect = if keeps_data {
+            "They will go to the bin.\n"
+        } else {
+            "All data on their disks will be lost.\n"
+        };
+        confirm_all(ctx, "deletion", &selected, effect).await?;
     }
-    let ops = selected.targets.iter().map(|target| first.to_opcode(target.name.clone()).into());
-    submit_all(ctx, &selected, ops.collect(), first.job).await
+    let ops =
+        selected.targets.iter().map(|target| first.to_opcode(ctx, target.name.clone()).into());
+    let ops = ops.collect();
+    submit_all(ctx, &selected, ops, first.job).await
 }
 
 /// A script that deletes `web` a second time would otherwise delete `web.prod`.

@@ -238,6 +238,8 @@ impl InstanceMove {
                 shutdown_timeout: mover.options.shutdown_timeout.into(),
                 ignore_failures: false,
                 serial: self.serial,
+                // Its disks have moved, and must not be used twice.
+                use_bin: Some(false),
             };
             ops.push(remove.into());
         }

@@ -6,7 +6,10 @@ use super::{
 };
 use crate::routes::{Argument, ArgumentKind, Mode, Route, argument};
 use crate::v3::content::Content;
-use crate::v3::{console, devices, history, instances, replicas, snapshots, usage};
+use crate::v3::{bin, console, devices, history, instances, replicas, snapshots, usage};
+
+const PURGE: Argument =
+    argument("purge", ArgumentKind::Flag, "Bypass the bin, and delete the data at once.");
 
 const INSTANCE_LIST: &[Argument] = &[
     argument(
@@ -43,8 +46,9 @@ pub(super) fn instance_routes() -> Vec<Route> {
             .summary("Change an instance")
             .submits(instances::update),
         operation("delete_instance", "DELETE /3/instances/{instance_name}", MANAGE)
-            .summary("Remove an instance with its disks")
-            .submits(instances::delete),
+            .summary("Put an instance into the bin")
+            .submits(instances::delete)
+            .with_arguments(&[PURGE]),
         operation(
             "get_instance_history",
             "GET /3/instances/{instance_name}/history",
@@ -113,8 +117,9 @@ pub(super) fn disk_routes() -> Vec<Route> {
             .summary("Grow a disk")
             .submits(devices::grow_disk),
         operation("delete_disk", "DELETE /3/instances/{instance_name}/disks/{disk}", MANAGE)
-            .summary("Remove a disk with its data")
-            .submits(devices::delete_disk),
+            .summary("Put a disk into the bin")
+            .submits(devices::delete_disk)
+            .with_arguments(&[PURGE]),
         operation("activate_disks", "POST /3/instances/{instance_name}/activate-disks", WRITE)
             .summary("Reconnect the replicas")
             .submits(devices::activate_disks),
@@ -205,5 +210,22 @@ pub(super) fn replica_routes() -> Vec<Route> {
         operation("delete_old_disks", "DELETE /3/instances/{instance_name}/old-disks", WRITE)
             .summary("Delete the disks that a failover has left")
             .submits(replicas::drop_old_disks),
+    ]
+}
+
+pub(super) fn bin_routes() -> Vec<Route> {
+    vec![
+        operation("list_bin", "GET /3/bin", READ_SOME)
+            .summary("List deleted instances and disks")
+            .answers(bin::list),
+        operation("get_bin_entry", "GET /3/bin/{entry_uuid}", READ_SOME)
+            .summary("Show a deleted instance or disk")
+            .answers(bin::show),
+        operation("restore_bin_entry", "POST /3/bin/{entry_uuid}/restore", MANAGE_SOME)
+            .summary("Bring it back")
+            .submits(bin::restore),
+        operation("purge_bin_entry", "DELETE /3/bin/{entry_uuid}", MANAGE_SOME)
+            .summary("Delete it for good")
+            .submits(bin::purge),
     ]
 }

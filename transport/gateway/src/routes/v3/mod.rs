@@ -56,6 +56,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         ("disks", instances::replica_routes()),
         ("interfaces", instances::interface_routes()),
         ("snapshots", instances::snapshot_routes()),
+        ("bin", instances::bin_routes()),
         ("backups", storage::backup_routes()),
         ("repositories", storage::repository_routes()),
         ("images", storage::image_routes()),

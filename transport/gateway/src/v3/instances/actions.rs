@@ -63,7 +63,7 @@ fn shutdown_timeout(call: &Call, stop: &api::Stop) -> ApiResult<Seconds> {
 }
 
 pub(crate) async fn delete(call: Arc<Call>, _: NoBody) -> Opcodes {
-    one(instances::delete(call.instance_name()?))
+    one(instances::delete(call.instance_name()?, !call.flag("purge")))
 }
 
 pub(crate) async fn reinstall(call: Arc<Call>, mut request: api::Reinstallation) -> Opcodes {
@@ -86,7 +86,7 @@ pub(crate) async fn migrate(call: Arc<Call>, request: api::Migration) -> Opcodes
     let is_stopped = instance.admin_state != AdminState::Up;
     if request.cleanup {
         one(InstanceMigrate { cleanup: true, target_node, ..InstanceMigrate::new(instance.name) })
-    } else if target_node.as_ref() == Some(&instance.pnode) {
+    } else if target_node.as_ref() == Some(&instance.primary_node) {
         Ok(Vec::new())
     } else if is_local(instance.disk_template) {
         let missing = || ApiError::invalid("/node", "it is required, because the disks are local");
