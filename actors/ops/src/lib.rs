@@ -13,7 +13,6 @@
 mod adoption;
 mod async_replica;
 mod backup;
-mod bin;
 mod cluster;
 mod firewall;
 #[cfg(test)]
@@ -33,6 +32,7 @@ mod planned;
 pub mod projection;
 mod projects;
 mod read_only;
+mod recycle_bin;
 mod repository;
 #[cfg(test)]
 mod samples;
@@ -40,6 +40,7 @@ mod steps;
 mod storage;
 mod tags;
 mod test;
+pub mod undo;
 pub mod verify;
 pub mod workflows;
 
@@ -200,7 +201,7 @@ pub fn stops_guest(op: &OpCode) -> Option<(&InstanceName, Millis)> {
 /// The unit's fault, or `InternalError` if it panics.
 pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     instance::create::forthcoming::check_applicable(op, state)?;
-    bin::check_applicable(op, state)?;
+    recycle_bin::check_applicable(op, state)?;
     adoption::check_applicable(op, state)?;
     let call = || {
         let mut queries = on_opcode!(op, unit => unit.facts(state))?;
@@ -235,8 +236,8 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
         let hooks = hooks::plan_hooks(op, &*unit, state, facts);
         Ok(PlanRecord { hooks, ..encode_plan(&*unit, state)? })
     };
-    let plan =
-        catch_unit_panic(op, "check", decide).map_err(|fault| bin::explain(fault, op, state))?;
+    let plan = catch_unit_panic(op, "check", decide)
+        .map_err(|fault| recycle_bin::explain(fault, op, state))?;
     adoption::check_plan(op, &plan, state)?;
     Ok(PlanRecord { claims: projects::plan_claims(op, &plan, state, facts.now)?, ..plan })
 }

@@ -69,6 +69,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     let entries = [
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
+        entry::<gantry_model::messages::PlanUndo>(&to),
         entry::<gantry_model::messages::QueryBin>(&to),
         entry::<gantry_model::messages::PlanApply>(&to),
         entry::<gantry_model::messages::QueryConfiguration>(&to),

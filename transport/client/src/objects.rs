@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use gantry_model::config::bin::BinEntry;
+use gantry_model::ids::JobId;
 use gantry_model::messages::{
-    ApplyPlan, Configuration, InstanceScope, PlanApply, QueryBin, QueryConfiguration, QueryVersion,
-    cluster_path,
+    ApplyPlan, Configuration, InstanceScope, PlanApply, PlanUndo, QueryBin, QueryConfiguration,
+    QueryVersion, cluster_path,
 };
 use gantry_model::objects::{ObjectRef, Version};
+use gantry_model::opcodes::NewJob;
 use gantry_model::workflows::ApplySpec;
 
 use crate::client::flatten_reply;
@@ -64,5 +66,14 @@ impl Client {
     /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn query_bin(&self) -> Result<Vec<BinEntry>, ClientError> {
         self.read(&cluster_path(), &QueryBin {}).await
+    }
+
+    /// Returns the job that reverses the changes of `job`, without submitting it. It fails if its
+    /// objects change before it runs.
+    ///
+    /// # Errors
+    /// [`ClientError::Fault`] with the reason why `job` cannot be undone.
+    pub async fn plan_undo(&self, job: JobId) -> Result<NewJob, ClientError> {
+        self.read(&cluster_path(), &PlanUndo { job }).await
     }
 }

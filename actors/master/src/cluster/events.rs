@@ -26,12 +26,12 @@ use crate::context::MasterContext;
 const WATCHERS_MAX: usize = 1_024;
 
 /// Iterates over the history, newest record first.
-struct HistoryWalker<'a> {
+pub(super) struct HistoryWalker<'a> {
     context: &'a MasterContext,
     /// The configuration before the records that were undone so far.
-    state: ClusterState,
+    pub(super) state: ClusterState,
     /// The positions that have not been read.
-    unread: std::ops::Range<u64>,
+    pub(super) unread: std::ops::Range<u64>,
     buffered: VecDeque<HistoryRecord>,
     /// Whether the walk stopped at records that this node lacks. After a state import, the earlier
     /// records are missing for good.
@@ -39,14 +39,14 @@ struct HistoryWalker<'a> {
 }
 
 impl<'a> HistoryWalker<'a> {
-    fn new(context: &'a MasterContext, state: &ClusterState, lowest: u64) -> Self {
+    pub(super) fn new(context: &'a MasterContext, state: &ClusterState, lowest: u64) -> Self {
         let unread = lowest..state.history.count;
         let buffered = VecDeque::new();
         Self { context, state: state.clone(), unread, buffered, met_gap: false }
     }
 
     /// The next older record; `None` at the start of the retained history.
-    async fn next(&mut self) -> Result<Option<HistoryRecord>, Fault> {
+    pub(super) async fn next(&mut self) -> Result<Option<HistoryRecord>, Fault> {
         if self.buffered.is_empty() && !self.unread.is_empty() {
             let earlier = self.context.store.read_history_page(self.unread.clone()).await;
             let failed =

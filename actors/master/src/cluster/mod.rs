@@ -37,6 +37,7 @@ mod san_lock;
 mod sealing;
 mod submit;
 mod transitions;
+mod undo;
 mod waiting;
 mod watcher;
 mod workflows;
@@ -57,7 +58,7 @@ use gantry_model::messages::{
     CertificateRevoke, ChangeAdoption, ChangeJobPriority, ChangeQueue, ChangeSanLock,
     ClusterKeyFetch, ConfirmMaster, ConfirmStep, ExportState, GetInstances, HandOver,
     ImportObjects, Join, LocksGranted, MasterFailover, Merge, PauseWatcher, PlanApply, PlanJob,
-    QueryBin, QueryCertificates, QueryCluster, QueryClusterInventory, QueryConfiguration,
+    PlanUndo, QueryBin, QueryCertificates, QueryCluster, QueryClusterInventory, QueryConfiguration,
     QueryEvents, QueryFields, QueryHealth, QueryHistory, QueryJobs, QueryRevocationList,
     QueryTable, QueryTrust, QueryVersion, RenewLease, Report, ReportLocal, ReportReplicas,
     SearchTags, SubmitJobs, TokenIssue, WaitJob, WaitReason, job_path,
@@ -313,6 +314,7 @@ impl Actor for ClusterActor {
         Protocol::new()
             .on::<SubmitJobs>()
             .on::<PlanJob>()
+            .on::<PlanUndo>()
             .on::<QueryBin>()
             .on::<PlanApply>()
             .on::<QueryConfiguration>()

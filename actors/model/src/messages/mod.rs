@@ -86,8 +86,8 @@ pub use notifications::{
     DELIVERY_TIMEOUT, NotificationStatus, QueryNotifications, ReceiverStatus, TestReceiver,
 };
 pub use objects::{
-    ApplyPlan, ChangePlan, Configuration, InstanceScope, PlanApply, QueryBin, QueryConfiguration,
-    QueryVersion, QuotaEffect,
+    ApplyPlan, ChangePlan, Configuration, InstanceScope, PlanApply, PlanUndo, QueryBin,
+    QueryConfiguration, QueryVersion, QuotaEffect,
 };
 pub use replicas::{ReplicaReportAck, ReplicaVerdict, ReportReplicas};
 pub use repositories::{QueryBackupResults, QueryRepositories};

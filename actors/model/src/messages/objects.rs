@@ -10,9 +10,10 @@ use crate::config::backups::Repository;
 use crate::config::bin::BinEntry;
 use crate::config::{Cluster, Instance, Network, NodeGroup};
 use crate::errors::Fault;
-use crate::ids::InstanceUuid;
+use crate::ids::{InstanceUuid, JobId};
 use crate::names::{InstanceName, NodeName, ProjectName};
 use crate::objects::{ObjectRef, Version};
+use crate::opcodes::NewJob;
 use crate::workflows::{ApplySpec, Provenance};
 
 /// Asks for the current version of an object. The answer is `None` if it does not exist.
@@ -110,7 +111,15 @@ pub struct QuotaEffect {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryBin {}
 
+/// Asks for the job that reverses the changes of an earlier one. Nothing is submitted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PlanUndo {
+    pub job: JobId,
+}
+
 super::messages! {
+    PlanUndo = "cluster.plan-undo", Operate, Result<NewJob, Fault>;
     QueryBin = "cluster.query-bin", Read, Result<Vec<BinEntry>, Fault>;
     QueryConfiguration = "cluster.query-configuration", Operate, Result<Configuration, Fault>;
     PlanApply = "cluster.plan-apply", Operate, Result<ApplyPlan, Fault>;

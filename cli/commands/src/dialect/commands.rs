@@ -5,12 +5,13 @@ use gantry_framework::error::CommandError;
 
 use crate::instance::gantry::{create, delete, list, migrate, set, show, show_snapshot, stop};
 use crate::top::status;
-use crate::{bin, job, manifest, node, storage};
+use crate::{job, manifest, node, recycle_bin, storage};
 
 /// Each is named by its noun and verb, and takes the place of a shared command with that name.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum GantryOnlyCommand {
     Status(status::Args),
+    Undo(job::undo::Args),
     Apply(manifest::apply::Args),
     Export(manifest::export::Args),
     #[command(name = "instance create")]
@@ -28,11 +29,11 @@ pub(crate) enum GantryOnlyCommand {
     #[command(name = "instance delete")]
     Delete(delete::Args),
     #[command(name = "bin list")]
-    ListBin(bin::list::Args),
+    ListBin(recycle_bin::list::Args),
     #[command(name = "bin restore")]
-    Restore(bin::restore::Args),
+    Restore(recycle_bin::restore::Args),
     #[command(name = "bin purge")]
-    Purge(bin::purge::Args),
+    Purge(recycle_bin::purge::Args),
     #[command(name = "snapshot show")]
     ShowSnapshot(show_snapshot::Args),
     #[command(name = "node show")]
@@ -49,6 +50,7 @@ impl GantryOnlyCommand {
     pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self {
             Self::Status(args) => status::run(ctx, args).await,
+            Self::Undo(args) => job::undo::run(ctx, args).await,
             Self::Apply(args) => manifest::apply::run(ctx, args).await,
             Self::Export(args) => manifest::export::run(ctx, args).await,
             Self::Create(args) => create::run(ctx, *args).await,
@@ -58,9 +60,9 @@ impl GantryOnlyCommand {
             Self::Stop(args) => stop::run(ctx, args).await,
             Self::Migrate(args) => migrate::run(ctx, args).await,
             Self::Delete(args) => delete::run(ctx, args).await,
-            Self::ListBin(args) => bin::list::run(ctx, args).await,
-            Self::Restore(args) => bin::restore::run(ctx, args).await,
-            Self::Purge(args) => bin::purge::run(ctx, args).await,
+            Self::ListBin(args) => recycle_bin::list::run(ctx, args).await,
+            Self::Restore(args) => recycle_bin::restore::run(ctx, args).await,
+            Self::Purge(args) => recycle_bin::purge::run(ctx, args).await,
             Self::ShowSnapshot(args) => show_snapshot::run(ctx, args).await,
             Self::ShowNode(args) => node::show::run(ctx, args).await,
             Self::ShowJob(args) => job::show::run(ctx, args).await,
@@ -76,7 +78,7 @@ impl GantryOnlyCommand {
             Self::Export(_) => "export",
             Self::ListBin(_) | Self::Restore(_) | Self::Purge(_) => "bin",
             Self::ShowNode(_) => "node",
-            Self::ShowJob(_) => "job",
+            Self::ShowJob(_) | Self::Undo(_) => "job",
             Self::AttachStorage(_) => "storage",
             Self::Balance(_) => "cluster",
             _ => "instance",

@@ -12,8 +12,10 @@ use crate::app::{allow_hyphen_values, build_command};
 const OVERVIEW: &[(&str, &[&str])] = &[
     ("Get started", &["launch", "ssh", "status", "doctor"]),
     ("Guests", &["instance", "snapshot", "backup", "image", "network", "firewall", "bin"]),
-    ("Cluster", &["cluster", "node", "storage", "repository", "job", "history"]),
-    ("As code", &["apply", "export"]),
+    (
+        "Cluster",
+        &["cluster", "node", "storage", "repository", "job", "history", "undo", "apply", "export"],
+    ),
     ("Access", &["user", "project", "token"]),
 ];
 

@@ -9,6 +9,7 @@ mod list;
 mod list_fields;
 mod selection;
 pub(crate) mod show;
+pub(crate) mod undo;
 mod wait;
 mod watch;
 

@@ -19,8 +19,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use super::change::Opcodes;
 use super::content::Json;
 use super::events::{KEEP_ALIVE, format_frame};
+use super::input::NoBody;
 use super::views;
 use crate::auth::rights::Right;
 use crate::auth::{Caller, RECHECK_INTERVAL};
@@ -160,6 +162,16 @@ pub(super) fn parse_opcodes(pointer: &str, ops: Vec<api::Object>) -> ApiResult<V
         submit::build_opcode(&text(&op_id), fields).map_err(|error| error.at(&pointer))
     };
     ops.into_iter().enumerate().map(parse).collect()
+}
+
+/// Members see only the jobs of members, and the master checks each opcode against their role.
+pub(crate) async fn undo(call: Arc<Call>, _: NoBody) -> Opcodes {
+    let job = query_visible_job(&call, Right::Read).await?;
+    let project = job.origin().project();
+    // The reason for a refusal is only for those who could have made the request.
+    submit::in_project(&call, project, Vec::new())?;
+    call.gateway.access.count_change(&call.caller)?;
+    submit::in_project(&call, project, call.client.plan_undo(job.id).await?.ops)
 }
 
 pub(crate) async fn cancel(call: Call) -> ApiResult<Json<api::Canceled>> {

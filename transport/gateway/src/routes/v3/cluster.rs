@@ -69,6 +69,9 @@ pub(super) fn job_routes() -> Vec<Route> {
         operation("cancel_job", "DELETE /3/jobs/{job_id}", WRITE)
             .summary("Cancel a job")
             .answers(jobs::cancel),
+        operation("undo_job", "POST /3/jobs/{job_id}/undo", MANAGE_SOME)
+            .summary("Reverse what a job has changed")
+            .submits(jobs::undo),
         operation("follow_job", "GET /3/jobs/{job_id}/events", LOGIN)
             .summary("Follow a job to its end")
             .answers(jobs::follow)
