@@ -102,9 +102,12 @@ impl Site {
         let addition = self.lab1.submit(add);
         self.lab1.run("gantry debug delay 5");
         self.lab2.thaw();
-        for job in [growth, addition] {
-            self.lab1.run(&format!("gantry job watch {job}"));
+        // A job that has not yet heard from the node is refused, before it changes anything.
+        let grown = self.lab1.try_run(&format!("gantry job watch {growth}"));
+        if !grown.succeeded() {
+            grown.assert_matches("(?s)prerequisites not met.*lab2.example does not answer");
         }
+        self.lab1.run(&format!("gantry job watch {addition}"));
         self.lab1.run("gantry instance remove -f other");
     }
 }
