@@ -14,7 +14,9 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_client::{Client, ClientError};
 use gantry_commands::{Connect, ExitCode};
-use gantry_lab::sequences::{Access, Outcome, Problem, Site, check_sequences};
+use gantry_lab::sequences::{
+    Access, Outcome, Problem, Site, check_sequences, needs_gantrys_dialect,
+};
 use gantry_storage::SharedMarker;
 use gantry_tests::{CrashPlan, MachineNumber, SimCluster, SimFiles};
 use tempfile::TempDir;
@@ -76,6 +78,14 @@ impl Simulation {
 async fn run_command(session: Rc<Session>, line: String) -> Outcome {
     let words: Vec<_> = line.split_whitespace().collect();
     let command = format!("gantry {}", words.join(" "));
+    let session = if needs_gantrys_dialect(&line) {
+        Rc::new(Session {
+            connector: session.connector.clone(),
+            ..Session::new().in_gantrys_dialect()
+        })
+    } else {
+        session
+    };
     let ended = tokio::time::timeout(COMMAND_TIMEOUT, session.run(&command)).await;
     let output = ended.unwrap_or_else(|_| panic!("`{command}` does not end"));
     let succeeded = output.code == ExitCode::SUCCESS;

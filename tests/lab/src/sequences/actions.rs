@@ -150,6 +150,9 @@ const ACTIONS: &[(usize, Action)] = &[
     (1, reinstall),
     (1, reboot),
     (3, remove),
+    (2, put_into_bin),
+    (2, restore_from_bin),
+    (1, purge),
     (6, toggle_power),
     (5, take_snapshot),
     (3, revert),
@@ -260,6 +263,33 @@ fn remove(chooser: &mut Chooser<'_>) -> Option<Command> {
     let (name, _) = chooser.any_instance()?;
     let line = format!("instance remove -f --shutdown-timeout 0 {name}");
     Some(Command::new(line, move |model| drop(model.instances.remove(&name))))
+}
+
+/// The model does not know how old a replica is when its node is lost.
+fn put_into_bin(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let bin = &chooser.model.bin;
+    let (name, _) =
+        chooser.instance(|one| !one.has_replica).filter(|(name, _)| !bin.contains_key(name))?;
+    let line = format!("instance delete --yes --shutdown-timeout 0 {name}");
+    Some(Command::new(line, move |model| model.bin.extend(model.instances.remove_entry(&name))))
+}
+
+fn restore_from_bin(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let old = chooser.pick(chooser.model.bin.keys())?.clone();
+    let new = chooser.free_name()?;
+    let is_running = chooser.model.bin[&old].is_running;
+    let command = Command::new(format!("bin restore --as {new} {old}"), move |model| {
+        model.instances.extend(model.bin.remove(&old).map(|instance| (new, instance)));
+    });
+    // A second job starts it, and could fail alone. A preparation keeps crashes and races away.
+    Some(if is_running { command.after("bin list".to_owned()) } else { command })
+}
+
+fn purge(chooser: &mut Chooser<'_>) -> Option<Command> {
+    let name = chooser.pick(chooser.model.bin.keys())?.clone();
+    Some(Command::new(format!("bin purge --yes {name}"), move |model| {
+        model.bin.remove(&name);
+    }))
 }
 
 fn toggle_power(chooser: &mut Chooser<'_>) -> Option<Command> {
@@ -523,7 +553,13 @@ pub(super) fn toggle_network(chooser: &mut Chooser<'_>) -> Option<Command> {
     let command = if chooser.model.networks.contains(name) {
         let is_used =
             chooser.model.instances.values().any(|instance| instance.network == Some(name));
-        Command::new(format!("network remove {name}"), move |model| _ = model.networks.remove(name))
+        let effect = move |model: &mut Model| {
+            model.networks.remove(name);
+            for instance in model.bin.values_mut() {
+                instance.network.take_if(|network| *network == name);
+            }
+        };
+        Command::new(format!("network remove {name}"), effect)
             .after(format!("network disconnect {name}"))
             .unless(is_used, "instance")
     } else {

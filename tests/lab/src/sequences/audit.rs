@@ -67,6 +67,12 @@ impl Run<'_> {
             self.compare_snapshot_contents(&name, &instance)?;
             self.gantry(&format!("instance remove -f --shutdown-timeout 0 {name}"))?;
         }
+        for (name, instance) in std::mem::take(&mut self.model.bin) {
+            self.gantry(&format!("bin restore {name}"))?;
+            self.compare_disks(&name, &instance.disks)?;
+            self.compare_snapshot_contents(&name, &instance)?;
+            self.gantry(&format!("instance delete --yes --purge --shutdown-timeout 0 {name}"))?;
+        }
 
         // A backup needs nothing but its repository.
         let images = std::mem::take(&mut self.model.images).into_keys();

@@ -78,7 +78,8 @@ impl Run<'_> {
         });
         expect_equal("the snapshots are", &found, &expected.collect())?;
 
-        let members = self.model.instances.values().filter(|instance| instance.is_in_project);
+        let all = self.model.instances.values().chain(self.model.bin.values());
+        let members = all.filter(|instance| instance.is_in_project);
         let n_snapshots: usize = members.clone().map(|instance| instance.snapshots.len()).sum();
         let usage = self.query(&format!("project list {PLAIN} -o instances,snapshots"))?;
         expect_equal("the project uses", &usage, &format!("{}:{n_snapshots}", members.count()))

@@ -14,13 +14,14 @@ mod run;
 mod shells;
 mod shrink;
 mod site;
+mod undo;
 
 use std::fmt::Write as _;
 
 pub use self::opcodes::is_known_opcode;
 use self::run::Run;
 pub use self::shells::Shells;
-pub use self::site::{Access, Outcome, Problem, Site};
+pub use self::site::{Access, Outcome, Problem, Site, needs_gantrys_dialect};
 use crate::number_from_env;
 
 /// Runs the sequences that `SEED`, `ROUNDS` and `STEPS` describe, each on a new site. By default

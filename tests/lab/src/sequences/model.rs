@@ -44,6 +44,8 @@ pub(super) struct Backup {
 #[derive(Debug, Default)]
 pub(super) struct Model {
     pub(super) instances: BTreeMap<String, Instance>,
+    /// The deleted instances, by the names that they had.
+    pub(super) bin: BTreeMap<String, Instance>,
     /// By their ID.
     pub(super) backups: BTreeMap<String, Backup>,
     /// A backup whose ID is not known yet.

@@ -57,6 +57,7 @@ impl<'a> Run<'a> {
             4..8 => self.lose_node(node)?,
             8..10 => self.lose_disk(rng.fork())?,
             10..27 => self.write(rng.fork())?,
+            27..33 => self.change_and_undo(rng.fork())?,
             _ => self.run_random(&mut rng)?,
         }
         let transcript = self.commands[n_before..].join("\n");

@@ -1,6 +1,6 @@
 //! Reaches a real cluster through shells on its nodes.
 
-use super::site::{Access, Outcome, Problem};
+use super::site::{Access, Outcome, Problem, needs_gantrys_dialect};
 use crate::Shell;
 
 /// A cluster with a shell on each node. That provides [`Access`].
@@ -17,6 +17,11 @@ fn query(shell: &Shell, script: &str) -> Result<String, Problem> {
     if output.succeeded() { Ok(output.text().to_owned()) } else { Err(output.to_string()) }
 }
 
+fn to_script(line: &str) -> String {
+    let variable = if needs_gantrys_dialect(line) { "GANTRY_DIALECT=gantry " } else { "" };
+    format!("{variable}gantry {line}")
+}
+
 fn output_file(site: &impl Shells, slot: usize) -> String {
     format!("{}/output{slot}", site.directory())
 }
@@ -27,14 +32,15 @@ impl<S: Shells> Access for S {
     }
 
     fn run(&self, line: &str) -> Outcome {
-        self.shell(1).try_run(&format!("gantry {line}")).into_outcome(line)
+        self.shell(1).try_run(&to_script(line)).into_outcome(line)
     }
 
     fn start(&self, slot: usize, line: &str) {
         let file = output_file(self, slot);
+        let command = to_script(line);
         let script = format!(
             "rm -f {file}.status; : >{file}
-             {{ set +e; gantry {line}; echo $? >{file}.new; mv {file}.new {file}.status; }} \
+             {{ set +e; {command}; echo $? >{file}.new; mv {file}.new {file}.status; }} \
              >{file} 2>&1 </dev/null &"
         );
         query(self.shell(1), &script).expect("it starts");

@@ -28,6 +28,14 @@ impl fmt::Display for Outcome {
     }
 }
 
+/// Whether only the dialect of `gantry` has this command. All others run in Ganeti's.
+#[must_use]
+pub fn needs_gantrys_dialect(line: &str) -> bool {
+    ["bin ", "undo ", "instance delete ", "instance set "]
+        .iter()
+        .any(|start| line.starts_with(start))
+}
+
 /// Runs commands on a cluster, and reaches the files of its nodes, which are numbered from 1.
 pub trait Access {
     /// A directory that all nodes share, and from which they accept images.
