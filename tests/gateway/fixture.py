@@ -55,6 +55,11 @@ def disk_content(word):
     return word.encode().ljust(510, b"\0") + b"\x55\xaa"
 
 
+def code_blocks(page, language):
+    """The fenced blocks of a page of the manual."""
+    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.DOTALL | re.MULTILINE)
+
+
 class Response:
     def __init__(self, response):
         self.status, self.headers, self.text = response.status, response.headers, response.read().decode()
@@ -124,7 +129,7 @@ class Gateway:
     def change(self, *request, **options):
         """Makes a change that is not a job."""
         answer = self.call(*request, **options)
-        assert answer.status in [200, 204], (request, answer.status, answer.text)
+        assert answer.status in [200, 204] or (answer.status == 202 and not answer.json["job"]), (request, answer.status, answer.text)
         return answer.json if answer.text else None
 
     def wait_for_job(self, job):
@@ -135,6 +140,15 @@ class Gateway:
         assert answer.status == 202, (request[0], answer.status, answer.text)
         job = self.wait_for_job(answer.json["job"])
         assert job["status"] == "success", (job["title"], [op["error"] for op in job["ops"]])
+        return job
+
+    def complete(self, *request, **options):
+        """Makes any change, and returns its job; None if it needs none."""
+        answer = self.call(*request, **options)
+        assert answer.status in [200, 202], (request[0], answer.status, answer.text)
+        job = answer.json.get("job") and self.wait_for_job(answer.json["job"])
+        for done in [job, *map(self.wait_for_job, job["follow_ups"])] if job else []:
+            assert done["status"] == "success", (done["title"], [op["error"] for op in done["ops"]])
         return job
 
     def create(self, name, node="node2.demo", **extra):
@@ -166,9 +180,9 @@ class Gateway:
         return self.change("POST /3/tokens", {"description": "test", "user": user, "right": right, **extra})["secret"]
 
     @contextlib.contextmanager
-    def paused_jobs(self):
-        """Holds back all new jobs, and releases them together."""
-        rule = {"priority": 0, "action": "PAUSE", "reason": [], "predicates": [["jobid", [">", "id", "watermark"]]]}
+    def paused_jobs(self, *predicates):
+        """Holds back all new jobs that match, and releases them together."""
+        rule = {"priority": 0, "action": "PAUSE", "reason": [], "predicates": [["jobid", [">", "id", "watermark"]], *predicates]}
         uuid = self.change("POST /2/filters", rule)
         try:
             yield
@@ -223,6 +237,13 @@ class ClusterTestCase(unittest.TestCase):
     @classmethod
     def gantry(cls, *args, **options):
         return run(PROGRAM, *args, **options)
+
+    def new_gantry(self, *args, code=0):
+        """Runs a command in the dialect of `gantry`, and returns all that it prints."""
+        process = subprocess.run([PROGRAM, *map(str, args)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
+                                 text=True, check=False, timeout=600, env={**os.environ, "GANTRY_DIALECT": "gantry"})
+        self.assertEqual(process.returncode, code, process.stdout)
+        return process.stdout
 
     def assert_command_fails(self, reason, *args):
         process = subprocess.run([PROGRAM, *args], capture_output=True, text=True, check=False, timeout=600)

@@ -75,6 +75,8 @@ def check(session, case, body):
         return
     response = case.call(URL, session=session, headers={"Authorization": f"Bearer {TOKEN}"})
     statuses[request] = response.status_code
+    if response.status_code == 202 and response.json()["job"]:
+        jobs.append(request)
     try:
         case.validate_response(response, checks=CHECKS)
     except FailureGroup as group:
@@ -97,7 +99,7 @@ def fuzz(session, operation):
                 check(session, case, smallest | {field: value})
 
 
-statuses, failures = {}, {}
+statuses, failures, jobs = {}, {}, []
 schema = schemathesis.openapi.from_path(DOCUMENT)
 schema.config.generation.update(with_security_parameters=False)
 operations = filter(is_safe, (result.ok() for result in schema.get_all_operations()))
@@ -106,4 +108,4 @@ with requests.Session() as session:
     # Removals come last, because the others need the objects.
     for operation in sorted(operations, key=lambda operation: operation.method.upper() == "DELETE"):
         fuzz(session, operation)
-print(json.dumps({"statuses": list(statuses.values()), "failures": failures}))
+print(json.dumps({"statuses": list(statuses.values()), "failures": failures, "jobs": jobs}))

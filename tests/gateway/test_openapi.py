@@ -42,8 +42,10 @@ class OpenApi(ClusterTestCase):
         api.run_job("POST /3/notifications/receivers", {"name": "chat", "kind": "heartbeat", "settings": {"url": "http://127.0.0.1:1/"}})
         workflow = api.change("POST /3/workflows/balance", {"moves": api.get("/3/groups/default/balance")["moves"]})["id"]
         wait_until("the workflow ends", lambda: api.get(f"/3/workflows/{workflow}")["ended"])
+        api.create("deleted")
+        api.run_job("DELETE /3/instances/deleted")
         return {
-            "instance_name": "web", "disk": "0", "interface": "0", "snapshot_name": "snap1", "node_name": "node3.demo",
+            "entry_uuid": api.column("/3/bin", "uuid")[0], "instance_name": "web", "disk": "0", "interface": "0", "snapshot_name": "snap1", "node_name": "node3.demo",
             "group_name": "default", "network_name": "lan", "rule_set_name": "open", "image_name": "base", "receiver_name": "chat",
             "repository_name": "vault", "backup_id": api.column("/3/instances/web/backups", "id")[0], "job_id": job["id"],
             "workflow_id": workflow, "project_name": "shop", "user_name": "ann", "token_id": api.column("/3/tokens", "id")[0],
@@ -67,7 +69,8 @@ class OpenApi(ClusterTestCase):
         paths = self.document["paths"]
         readable = [path for path, methods in paths.items() if "get" in methods and "304" in methods["get"]["responses"]]
         self.assertGreater(len(readable), 30)
-        for path in readable:
+        # These need local disks and a private network. `test_resources` reads them.
+        for path in (path for path in readable if not path.endswith(("/replica", "/{port}"))):
             with self.subTest(path):
                 check(self.api.get(path.format(**self.names)), paths[path]["get"])
         for verb in ["stop", "migrate"]:
@@ -91,5 +94,5 @@ class OpenApi(ClusterTestCase):
         for request, failure in result["failures"].items():
             with self.subTest(request):
                 self.fail(failure)
-        self.assertNotIn(202, result["statuses"])
+        self.assertEqual(result["jobs"], [])
         self.assertGreater(result["statuses"].count(200), 100, "too few requests were valid")

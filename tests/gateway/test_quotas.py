@@ -52,10 +52,13 @@ class Quotas(ClusterTestCase):
         for request, field, value in [(f"PATCH {path}", "vcpus", 2), (f"PATCH {path}", "memory_mib", 64), (f"POST {path}/disks", "size_mib", 4)]:
             self.assert_refused(request, {field: value}, 409, f"/{field}", user="full")
 
-    def test_a_removal_frees_the_quota(self):
+    def test_a_purge_frees_the_quota(self):
         [path] = self.start_project("single", 1, instances=1)
         self.assertEqual(self.api.call(*self.creation(1), user="single").status, 409)
         self.api.run_job(f"DELETE {path}", user="single")
+        self.assertIn("purging its part of the bin would free 1", self.api.call(*self.creation(1), user="single").text)
+        [entry] = self.api.column("/3/bin", "uuid", user="single")
+        self.api.run_job(f"DELETE /3/bin/{entry}", user="single")
         self.api.run_job(*self.creation(1), user="single")
 
     def test_a_project_above_its_quota_can_shrink(self):
