@@ -26,11 +26,12 @@ export async function send(method, path, data) {
   assert.ok(response.ok(), `${method} ${path}: ${await response.text()}`);
   if (response.status() === 204) return;
   const answer = await response.json();
-  if (response.status() !== 202) return answer;
+  if (response.status() !== 202 || !answer.job) return answer;
 
   await waitUntil(async () => (await get(`jobs/${answer.job}`)).ended);
   const job = await get(`jobs/${answer.job}`);
   assert.equal(job.status, "success", JSON.stringify(job.ops));
+  return job;
 }
 
 export const get = (path) => send("GET", path);

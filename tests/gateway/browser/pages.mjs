@@ -3,6 +3,7 @@
 import "./pages/session.mjs";
 import "./pages/instances.mjs";
 import "./pages/hardware.mjs";
+import "./pages/undo.mjs";
 import "./pages/consoles.mjs";
 import "./pages/images.mjs";
 import "./pages/backups.mjs";

@@ -33,8 +33,9 @@ export async function submitRoutine(action: Action, values: FieldValues) {
   showToast({ title: action.title, jobIds, refusals });
 }
 
-export const isSubmitted = (answer: unknown): answer is Submitted =>
-  typeof answer === "object" && answer !== null && "job" in answer;
+/** A change that needs no job is complete. */
+export const isSubmitted = (answer: unknown): answer is { job: number } =>
+  typeof (answer as Submitted | undefined)?.job === "number";
 
 /** An empty field is null in the form, and is left out of a request. */
 export function withoutNulls<T>(value: T): T {

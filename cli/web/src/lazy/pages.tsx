@@ -4,6 +4,7 @@ import { ProjectPage, Projects } from "../pages/accounts/projects";
 import { Users } from "../pages/accounts/users";
 import { Repositories, RepositoryPage } from "../pages/backups/repositories";
 import { Balance } from "../pages/balance";
+import { Bin } from "../pages/bin";
 import { Console } from "../pages/console/page";
 import { GroupPage, Groups } from "../pages/groups";
 import { ClusterHistory } from "../pages/history";
@@ -36,6 +37,8 @@ export function OtherPage({ parts: [section, name, detail] }: Route) {
       return <Balance initialGroup={name} />;
     case "storage":
       return <Storage />;
+    case "bin":
+      return <Bin />;
     case "images":
       return <Images />;
     case "networks":

@@ -151,6 +151,6 @@ test("a project member gets from the login to the console of a new guest", async
   assert.deepEqual(await openMenu(page), ["Force off", "Reinstall", "Delete"]);
   await page.keyboard.press("Escape");
   await change(page, "Delete", { inMenu: true, confirm: "shop1" });
-  assert.equal((await get("projects/shop")).usage.instances, 0);
+  assert.equal((await get("projects/shop")).usage.vcpus, 0);
   assert.deepEqual(forbidden, []);
 });

@@ -25,7 +25,7 @@ test("firmware and boot order are part of the hardware", async (t) => {
     form: { "Boot order": "network", "CPU model": "qemu64" },
   });
   await see(page, "qemu64");
-  const own = (await instance("booted")).hypervisor_parameters.filter((one) => !one.is_default);
+  const own = (await instance("booted")).all_hypervisor_parameters.filter((one) => !one.is_default);
   assert.deepEqual(own.map(({ name, value }) => `${name}=${value}`).sort(), [
     "boot_order=network",
     "cpu_type=qemu64",

@@ -149,7 +149,7 @@ test("task 18: see all settings", async (t) => {
   await see(page.getByRole("table", { name: "Processors and memory" }), "Memory at start");
   const shown = await page.getByRole("rowheader").allInnerTexts();
   const guest = await instance("guest");
-  for (const { name } of [...guest.hypervisor_parameters, ...guest.backend_parameters])
+  for (const { name } of [...guest.all_hypervisor_parameters, ...guest.all_backend_parameters])
     assert.ok(shown.includes(name), name);
 
   await change(page, "Set a parameter", { form: { Name: "start_order", Value: 10 } });

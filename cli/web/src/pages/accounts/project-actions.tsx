@@ -37,7 +37,11 @@ export const changeProject = ({
     title: `Change the project ${name}`,
     path: { project_name: name },
     values: { description, images, networks, disk_template, quota },
-    onlyChanges: true,
+    // A limit that is left out would stay, and null removes it.
+    body: (values: ProjectPatch) => ({
+      ...values,
+      quota: Object.fromEntries(RESOURCES.map(({ key }) => [key, values.quota?.[key] ?? null])),
+    }),
     Form: () => <Settings prefix="" />,
   });
 

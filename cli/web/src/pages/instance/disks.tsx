@@ -77,6 +77,7 @@ const remove = (instance_name: string, disk: Disk) =>
     verb: "Delete",
     title: `Delete disk ${disk.index} of ${instance_name}`,
     path: { instance_name, disk: disk.uuid },
-    warning: "All data on the disk is deleted. Unmount it in the guest first.",
+    warning:
+      "Unmount the disk in the guest first. It goes to the bin. If the cluster has none, it is deleted at once.",
     confirmation: `disk ${disk.index}`,
   });

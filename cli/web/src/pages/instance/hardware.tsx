@@ -18,7 +18,7 @@ const MACHINE: Record<string, [string, string]> = {
 };
 
 export function Hardware({ instance }: { instance: Instance }) {
-  const machine = instance.hypervisor_parameters.filter(({ name }) => name in MACHINE);
+  const machine = instance.all_hypervisor_parameters.filter(({ name }) => name in MACHINE);
   const controls = allows(instance.right, "manage") && (
     <>
       <ActionButton action={resize(instance)} />

@@ -112,7 +112,7 @@ export function Settings({ instance }: { instance: Instance }) {
 
 function settingsOf(instance: Instance): Setting[] {
   const settings = (Object.keys(KINDS) as Kind[]).flatMap((kind) => {
-    const values = instance[kind === "settings" ? "all_settings" : kind];
+    const values = kind === "os_parameters" ? instance[kind] : instance[`all_${kind}`];
     if (Array.isArray(values)) return values.map((parameter) => ({ ...parameter, kind }));
     return Object.entries(values).map(([name, value]) => ({
       name,

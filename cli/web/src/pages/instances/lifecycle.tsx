@@ -8,7 +8,8 @@ import { type Targets, applyTo, describeTargets } from "./targets";
 export const remove = (targets: Targets) =>
   action("delete_instance", {
     ...applyTo(targets, "Delete"),
-    warning: "All disks and snapshots are deleted. This cannot be undone.",
+    warning:
+      "All disks and snapshots go to the bin. If the cluster has none, they are deleted at once.",
     confirmation: describeTargets(targets),
     destination: Array.isArray(targets) ? undefined : () => link("instances"),
   });
