@@ -43,6 +43,8 @@ pub(crate) enum Step {
     Attack,
     /// The gateway with Ganeti's clients, a browser and an OpenID provider
     Gateway,
+    /// The provider, which is a workspace of its own, with the real OpenTofu
+    Tofu,
     /// The images of the lab's machines
     LabImages,
     /// One short scenario for each real backend
@@ -128,6 +130,7 @@ impl Step {
                 run(attack.arg(build::build_program()?))
             }
             Self::Gateway => run(command("tests/gateway/run").arg(build::build_program()?)),
+            Self::Tofu => check_provider(),
             Self::LabImages => {
                 run(command_line("tests/lab/machine build").env("GANTRY_LAB_XEN", "single"))
             }
@@ -142,6 +145,16 @@ fn lint(words: &str) -> std::process::Command {
     let mut cargo = command_line(&format!("cargo {words} --locked --workspace --quiet"));
     cargo.arg("--target-dir").arg(target_dir().join("lint"));
     cargo
+}
+
+fn check_provider() -> Result<()> {
+    let target = target_dir().join("tofu");
+    for words in ["fmt --check", "clippy --locked -- -D warnings", "build --locked"] {
+        run(command_line(&format!("cargo {words}"))
+            .current_dir("cli/tofu")
+            .env("CARGO_TARGET_DIR", &target))?;
+    }
+    run(command("tests/gateway/run").arg(build::build_program()?).arg("opentofu.Provider"))
 }
 
 fn run_shellcheck() -> Result<()> {
