@@ -7,6 +7,7 @@
 //! percentiles. `README.md` says how `RESULTS.md` is generated from them.
 
 mod against;
+mod apply;
 mod backups;
 mod bare_voters;
 mod changing_guest;
@@ -74,6 +75,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "jobs", run: jobs::run },
     Benchmark { name: "fair_queue", run: fair_queue::run },
     Benchmark { name: "lists", run: lists::run },
+    Benchmark { name: "apply", run: apply::run },
     Benchmark { name: "config_write", run: config_write::run },
     Benchmark { name: "takeover", run: takeover::run },
     Benchmark { name: "voters", run: voters::run },
