@@ -52,6 +52,18 @@ impl Handler<PlanJob> for ClusterActor {
             let text = format!("a plan can have at most {OPS_MAX} opcodes");
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }
+        self.spawn_plan(reply, ctx, async |planner| planner.plan(job).await);
+    }
+}
+
+impl ClusterActor {
+    /// Answers with the result of `plan`, once the query pool has room for it.
+    fn spawn_plan<T: Send + 'static>(
+        &mut self,
+        reply: Reply<Result<T, Fault>>,
+        ctx: &mut Context<Self>,
+        plan: impl AsyncFnOnce(Planner<'_>) -> Result<T, Fault> + 'static,
+    ) {
         let checked = self
             .context
             .verified_state()
@@ -69,7 +81,7 @@ impl Handler<PlanJob> for ClusterActor {
                 return;
             }
             let planner = Planner { context, permit, deadline, may_submit, current: state };
-            reply.send(planner.plan(job).await);
+            reply.send(plan(planner).await);
         };
         ctx.spawn_then(planning, |_, (), _| {});
     }

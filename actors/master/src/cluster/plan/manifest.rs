@@ -35,23 +35,10 @@ impl Handler<PlanApply> for ClusterActor {
         reply: Reply<Result<ApplyPlan, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let checked = self
-            .context
-            .verified_state()
-            .and_then(|state| Ok((state, self.query_pool.admit(ctx.delivery())?)));
-        let (current, slot) = match checked {
-            Ok(checked) => checked,
-            Err(fault) => return reply.send(Err(fault)),
-        };
-        let context = self.context.clone();
-        let deadline = ctx.delivery().deadline;
         let observed = Arc::clone(&self.observed);
-        let planning = async move {
-            let permit = slot.acquire_for_plan().await;
-            let planner = Planner { context, permit, deadline, may_submit: true, current };
-            reply.send(planner.plan_manifest(message.spec, observed).await);
-        };
-        ctx.spawn_then(planning, |_, (), _| {});
+        self.spawn_plan(reply, ctx, async |planner| {
+            planner.plan_manifest(message.spec, observed).await
+        });
     }
 }
 
