@@ -197,6 +197,13 @@ class Undo(UndoTestCase):
                 self.assertEqual(read(), before)
         self.assertEqual(self.read_disk("web"), "web")
 
+    def test_a_job_that_has_changed_and_started_an_instance_of_a_project_is_reversed(self):
+        self.create("grown", project="other", start=False)
+        ops = [{"OP_ID": "OP_INSTANCE_SET_PARAMS", "instance_name": "grown", "beparams": {"vcpus": 2}},
+               {"OP_ID": "OP_INSTANCE_STARTUP", "instance_name": "grown"}]
+        self.new_gantry("undo", self.api.run_job("POST /3/jobs", {"ops": ops})["id"], "--yes")
+        self.assert_fields(self.read("/3/instances/grown"), vcpus=1, status="stopped")
+
     def test_a_later_change_of_another_field_stays(self):
         self.create("both", start=False)
         job = self.api.run_job("PATCH /3/instances/both", {"vcpus": 2})

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::AdminState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::locks::LockChange;
 use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep, RESTART_NOTE};
 use gantry_model::jobs::steps::{Step, StepAction};
@@ -148,6 +149,7 @@ impl Planner<'_> {
         check_queries(&queries, &self.current, self.may_submit)?;
         let mut facts = gather_facts(self.context.clone(), queries).await;
         facts.answers.extend(stubbed);
+        forget_stopped_guests(&mut facts, &self.current, state);
         for _ in 0..gantry_ops::more_rounds(op) {
             let known = facts.clone();
             let ask_more = move |op: &OpCode, state: &ClusterState| {
@@ -172,6 +174,21 @@ impl Planner<'_> {
         let op = Arc::clone(op);
         let state = Arc::clone(state);
         self.permit.compute(&self.context, "plan", self.deadline, move || ask(&op, &state)).await?
+    }
+}
+
+/// Nodes report the guests that run now, also those that an earlier opcode of the plan would stop.
+fn forget_stopped_guests(facts: &mut Facts, current: &ClusterState, projected: &ClusterState) {
+    let is_up = |state: &ClusterState, uuid: &InstanceUuid| {
+        state.instances.get(uuid).is_some_and(|instance| instance.admin_state == AdminState::Up)
+    };
+    for (_, query, fact) in &mut facts.answers {
+        if let (FactQuery::Guest { instance, .. }, Fact::Guest(guest)) = (query, fact)
+            && is_up(current, instance)
+            && !is_up(projected, instance)
+        {
+            *guest = None;
+        }
     }
 }
 
