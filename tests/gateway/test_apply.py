@@ -97,6 +97,14 @@ class Apply(ApplyTestCase):
         self.apply({}, "--prune", "--yes")
         self.assertIn("heir", self.api.column("/3/instances"))
 
+    def test_an_instance_that_returns_under_its_name_still_belongs_to_its_file(self):
+        self.apply({"instances": [instance("back"), instance("moved")]})
+        self.apply({}, "--prune", "--yes")
+        self.new_gantry("bin", "restore", "back")
+        self.new_gantry("bin", "restore", "moved", "--as", "free")
+        self.apply({}, "--prune", "--yes")
+        self.assertEqual({"back", "free"} & set(self.api.column("/3/instances")), {"free"})
+
     def test_an_error_names_the_line_and_the_field_before_anything_happens(self):
         self.apply({"instances": [instance("fixed")]})
         start = "name: errors\ninstances:\n  - name: fine\n    memory_mib: 32\n"

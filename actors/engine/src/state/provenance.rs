@@ -2,7 +2,7 @@
 //! else.
 //!
 //! A record ends with its object's name. Another object that gets this name was not created by the
-//! manifest.
+//! manifest. Only an instance that returns from the bin under its old name keeps its record.
 
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use gantry_model::config::backups::RepositoryChange;
 use gantry_model::config::images::ImageChange;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::jobs::JobRecord;
+use gantry_model::names::InstanceName;
 use gantry_model::objects::{Created, ObjectRef};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::workflows::{ApplySpec, ChangeAction, ManifestId, Provenance};
@@ -69,9 +70,20 @@ impl ClusterState {
         }
         if let Some(object) = before.object_that_may_end(delta)
             && !self.can_be_pruned(&object)
+            && let Some(provenance) = self.provenance.remove(&object)
+            && let Some(name) = self.name_through_bin(before, delta)
         {
-            self.provenance.remove(&object);
+            self.provenance.insert(ObjectRef::Instance(name), provenance);
         }
+    }
+
+    /// The new name of an instance that goes to the bin, or that gets its old name back from there.
+    fn name_through_bin(&self, before: &Self, delta: &ConfigDelta) -> Option<InstanceName> {
+        let ConfigDelta::InstanceChange { instance, .. } = delta else { return None };
+        let old = before.instances.get(instance)?;
+        let new = self.instances.get(instance)?;
+        let is_restored = old.deleted.as_ref().is_some_and(|deleted| deleted.name == new.name);
+        (new.deleted.is_some() || is_restored).then(|| new.name.clone())
     }
 
     fn object_that_may_end(&self, delta: &ConfigDelta) -> Option<ObjectRef> {
