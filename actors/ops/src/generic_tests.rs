@@ -613,7 +613,11 @@ fn only_new_ids_depend_on_the_seed() {
         let same = other == plan_of(&sample);
         // These opcodes generate IDs from the seed in the facts.
         let generates_ids = match &sample.op {
-            _ if sample.name == "put a disk into the bin" => false,
+            _ if ["put a disk into the bin", "restore a disk from the bin"]
+                .contains(&sample.name) =>
+            {
+                false
+            }
             OpCode::InstanceRemove(op) => op.use_bin == Some(true),
             OpCode::InstanceSetParams(op) => {
                 let copies = op.remote_node.is_some() || sample.name == "convert live";
