@@ -80,7 +80,8 @@ impl PoolSpace {
         } else {
             return None;
         };
-        Some(Problem::new(Code::GroupStorage, text, fix).error_if(self.free.0 == 0))
+        let problem = Problem::new(Code::GroupStorage, text, fix).error_if(self.free.0 == 0);
+        Some(Problem { lacks_space: true, ..problem })
     }
 
     /// The capacity of a pool without spindles.

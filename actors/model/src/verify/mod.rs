@@ -146,6 +146,8 @@ pub struct Problem {
     pub fix: String,
     /// The operation in `fix`, if a single one on the finding's object is enough.
     pub remedy: Option<Remedy>,
+    /// Whether a storage is running out of space, so that deleting disks would help.
+    pub lacks_space: bool,
 }
 
 /// An operation that a user interface can offer for a [`Problem`].
@@ -167,7 +169,7 @@ impl Problem {
     /// Creates an error.
     #[must_use]
     pub fn new(code: Code, text: String, fix: String) -> Self {
-        Self { code, is_error: true, text, fix, remedy: None }
+        Self { code, is_error: true, text, fix, remedy: None, lacks_space: false }
     }
 
     /// Names the operation that the advice recommends.

@@ -241,7 +241,8 @@ fn check_disk_problems(
             _ => None,
         };
         let problem = Problem::new(Code::InstanceFaultyDisk, text, fix.into()).error_if(is_error);
-        findings.add(name, problem.with_remedy(remedy));
+        let lacks_space = matches!(trouble, DiskProblem::PoolFull { .. });
+        findings.add(name, Problem { lacks_space, remedy, ..problem });
     }
     for Disk { index, size, .. } in instance.disks.iter().filter(|disk| disk.growth.is_some()) {
         let fix = format!("run `gnt-instance grow-disk --absolute {name} {index} {}`", size.0);

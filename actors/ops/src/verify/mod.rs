@@ -85,6 +85,15 @@ impl Findings {
     fn add_warning(&mut self, code: Code, object: &str, text: String, fix: String) {
         self.add(object, Problem::new(code, text, fix).error_if(false));
     }
+
+    /// Lists do not show what is in the bin, so its space would be hard to find.
+    fn mention_bin(&mut self, state: &ClusterState) {
+        for finding in self.0.iter_mut().filter(|finding| finding.problem.lacks_space) {
+            if !state.bin().is_empty() {
+                finding.problem.fix.push_str("; the bin holds data, see `gantry bin list`");
+            }
+        }
+    }
 }
 
 /// Verifies the node group `only`, or all groups if it is `None`.
@@ -115,6 +124,7 @@ pub fn check_groups(
         san::check(&scope, &mut findings);
         instances::check(&scope, &mut findings);
         nodes::check_placement(&scope, &risks, &mut findings);
+        findings.mention_bin(state);
         let checked_at = |node: &&Node| {
             let record =
                 evidence.health_checks.get(&node.uuid).filter(|record| record.result.is_ok());

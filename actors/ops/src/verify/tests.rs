@@ -448,3 +448,21 @@ fn a_missing_volume_of_a_replica_is_reported() {
     let findings = findings_of(&fixture, &group_opcode("CLUSTER_VERIFY_GROUP"));
     assert_eq!(findings, ["ERROR EINSTANCEMISSINGDISK web1"]);
 }
+
+#[test]
+fn a_lack_of_space_names_the_bin_once_that_holds_data() {
+    let mut fixture = with_drbd();
+    edit_health_report(&mut fixture, 2, |report| {
+        let problem = Problem::new(Code::GroupStorage, "it is full".into(), "extend it".into());
+        report.problems.push(Problem { lacks_space: true, ..problem });
+    });
+    let names_bin = |fixture: &Fixture| {
+        let verify = group_opcode("CLUSTER_VERIFY_GROUP");
+        let steps = all_steps(&verify, &fixture.check(&verify).expect("it is never refused"));
+        steps[0].log_message.as_ref().expect("it reports").contains("gantry bin list")
+    };
+    assert!(!names_bin(&fixture));
+    let name = fixture.instance().name.clone();
+    fixture.run(op("INSTANCE_REMOVE", json!({ "instance_name": name, "use_bin": true })));
+    assert!(names_bin(&fixture));
+}
