@@ -64,6 +64,14 @@ struct Scope<'a> {
     instances: Vec<&'a Instance>,
 }
 
+impl Scope<'_> {
+    /// The patterns of the volumes that are not the cluster's to report.
+    fn reserved_volumes(&self) -> Vec<Pattern> {
+        let texts = self.cluster.settings.reserved_lvs.iter();
+        texts.filter_map(|text| reserved_lv_pattern(text).ok()).collect()
+    }
+}
+
 #[derive(Default)]
 struct Findings(Vec<Finding>);
 

@@ -11,7 +11,7 @@ use gantry_placement::cluster::PrepareError;
 
 use super::config::check_expiry;
 use super::evidence::ExaminationFailure;
-use super::{Findings, HealthCheckRecord, Scope, reserved_lv_pattern};
+use super::{Findings, HealthCheckRecord, Scope};
 use crate::steps::allocator::risks::Risk;
 
 /// Ganeti's limit for the difference between a node's clock and the master's.
@@ -199,8 +199,7 @@ fn check_orphans(
     if examination.unknown_volumes.is_empty() {
         return;
     }
-    let patterns = scope.cluster.settings.reserved_lvs.iter();
-    let patterns: Vec<_> = patterns.filter_map(|text| reserved_lv_pattern(text).ok()).collect();
+    let patterns = scope.reserved_volumes();
     for volume in &examination.unknown_volumes {
         if patterns.iter().any(|pattern| pattern.is_match(volume)) {
             continue;

@@ -7,7 +7,7 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::san_lock;
 use gantry_model::verify::{Code, Problem, SanDevice};
 
-use super::{Findings, Scope, reserved_lv_pattern};
+use super::{Findings, Scope};
 
 /// Returns the problems of the nodes that see less than another one. A node that sees nothing of a
 /// volume group reports that itself.
@@ -84,8 +84,7 @@ fn check_unknown_volumes(scope: &Scope<'_>, findings: &mut Findings) {
     let mut known: BTreeSet<DiskUuid> = attached.map(|disk| disk.uuid).collect();
     known.extend(scope.state.detached.values().map(|detached| detached.disk.uuid));
     known.extend(&scope.evidence.active_changes.new_disks);
-    let patterns = scope.cluster.settings.reserved_lvs.iter();
-    let reserved: Vec<_> = patterns.filter_map(|text| reserved_lv_pattern(text).ok()).collect();
+    let reserved = scope.reserved_volumes();
     for (volume, node) in listed {
         let is_reserved = reserved.iter().any(|pattern| pattern.is_match(volume));
         if !is_reserved && disk_of(volume).is_none_or(|disk| !known.contains(&disk)) {
