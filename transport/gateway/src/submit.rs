@@ -199,19 +199,30 @@ pub(crate) fn in_project(
     project: Option<&ProjectName>,
     mut ops: Vec<OpRequest>,
 ) -> ApiResult<Vec<OpRequest>> {
-    if call.caller.rights.has(Right::Write) {
-        return Ok(ops);
-    }
-    let membership =
-        project.and_then(|name| Some((name, call.caller.rights.membership(name, Right::Manage)?)));
-    let Some((project, membership)) = membership else {
-        return Err(ApiError::forbidden("this request needs the right manage in its project"));
-    };
-    for request in &mut ops {
-        let (project, user) = (project.clone(), membership.account.clone());
-        request.common.expected.push(Precondition::Member { project, user });
+    if let Some((project, user)) = find_manager(call, project)? {
+        let precondition = Precondition::Member { project, user };
+        for request in &mut ops {
+            request.common.expected.push(precondition.clone());
+        }
     }
     Ok(ops)
+}
+
+/// The account with which the caller manages `project`; `None` if the caller has the right `write`
+/// and needs none.
+pub(crate) fn find_manager(
+    call: &Call,
+    project: Option<&ProjectName>,
+) -> ApiResult<Option<(ProjectName, UserName)>> {
+    let rights = &call.caller.rights;
+    if rights.has(Right::Write) {
+        return Ok(None);
+    }
+    let manager = project.and_then(|project| {
+        Some((project.clone(), rights.membership(project, Right::Manage)?.account.clone()))
+    });
+    let text = "this request needs the right manage in its project";
+    manager.map(Some).ok_or_else(|| ApiError::forbidden(text))
 }
 
 /// Adds the origin, the trail and the preconditions, with which the master enforces the user's

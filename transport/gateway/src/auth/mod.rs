@@ -305,8 +305,7 @@ impl Access {
             let caller = Caller::new(token.user.to_string(), Credential::Token(token.id));
             return self.revalidate(&caller).await;
         }
-        let no_provider = || ApiError::unauthorized("this gateway has no OIDC provider");
-        let oidc = self.oidc.as_ref().ok_or_else(no_provider)?;
+        let oidc = self.oidc.as_ref().ok_or_else(invalid_token)?;
         let check = async |(), _permit| Ok(Self::caller_from_grant(oidc.accept(token).await?));
         // `authenticate_password` rejects names with a colon, so a password is never mistaken for a
         // token.

@@ -169,7 +169,7 @@ pub(crate) async fn undo(call: Arc<Call>, _: NoBody) -> Opcodes {
     let job = query_visible_job(&call, Right::Read).await?;
     let project = job.origin().project();
     // The reason for a refusal is only for those who could have made the request.
-    submit::in_project(&call, project, Vec::new())?;
+    submit::find_manager(&call, project)?;
     call.gateway.access.count_change(&call.caller)?;
     submit::in_project(&call, project, call.client.plan_undo(job.id).await?.ops)
 }

@@ -92,12 +92,8 @@ fn find_membership(
     let named = call.text("project").map(str::to_owned).or(first);
     let only = || rights.projects.keys().next().filter(|_| rights.projects.len() == 1).cloned();
     let project = parse_optional("/instances/0/project", named)?.or_else(only);
-    let membership = project.and_then(|project| {
-        let account = rights.membership(&project, Right::Manage)?.account.clone();
-        Some((project, account))
-    });
     let text = "the instances must be in one project, in which you are a manager";
-    membership.map(Some).ok_or_else(|| ApiError::forbidden(text))
+    crate::submit::find_manager(call, project.as_ref()).map_err(|_| ApiError::forbidden(text))
 }
 
 pub(crate) async fn export(call: Call) -> ApiResult<Json<api::Manifest>> {
