@@ -215,7 +215,7 @@ class Undo(UndoTestCase):
     def test_a_later_change_of_the_same_field_is_named(self):
         self.create("again", start=False)
         first, second = (self.api.run_job("PATCH /3/instances/again", {"vcpus": count}) for count in [2, 3])
-        self.assert_problem(409, f"job {second['id']} has changed beparams.vcpus", f"POST /3/jobs/{first['id']}/undo")
+        self.assert_problem(409, f"job {second['id']} has changed vcpus of", f"POST /3/jobs/{first['id']}/undo")
 
     def test_what_would_lose_data_is_refused(self):
         creation = self.create("data", start=False, disks=[{"size_mib": 4}] * 2)

@@ -206,7 +206,14 @@ impl Field {
 
 impl fmt::Display for Field {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.path.join("."))
+        match self.segments()[..] {
+            ["admin_state"] => f.write_str("the wanted state"),
+            ["disks", ..] => f.write_str("a disk"),
+            ["interfaces", ..] => f.write_str("an interface"),
+            ["tags", tag] => write!(f, "the tag {tag}"),
+            ["beparams" | "hvparams" | "settings", name] => f.write_str(name),
+            _ => f.write_str(&self.path.join(".")),
+        }
     }
 }
 

@@ -183,6 +183,9 @@ fn find_effect<'a>(
         {
             let who = later.job.map_or("the cluster".to_owned(), |id| format!("job {id}"));
             return Err(match later.after {
+                Some(_) if field.is_in("deleted") => {
+                    format!("{who} has deleted or restored {name} since")
+                }
                 Some(_) => format!("{who} has changed {field} of {name} since"),
                 None => format!("{who} has deleted {name} since"),
             });

@@ -129,7 +129,8 @@ impl Managed {
             Err(error) => diags.root_warning(
                 format!("Gantry cannot plan {label} yet"),
                 format!(
-                    "{error}\n\nThe apply fails unless another change removes the cause first."
+                    "{error}\n\nThis is expected if the same run creates or deletes that object \
+                     first. Otherwise the apply will fail."
                 ),
             ),
         }

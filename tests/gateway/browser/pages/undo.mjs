@@ -33,5 +33,5 @@ test("a job is undone once", async (t) => {
   assert.equal((await instance("edited")).notes, "");
 
   await click(page, "Undo");
-  await see(dialog(page).getByRole("alert"), /has changed settings.notes of instance edited since/);
+  await see(dialog(page).getByRole("alert"), /has changed notes of instance edited since/);
 });

@@ -69,6 +69,8 @@ pub fn describe_change(change: &PlannedChange) -> Vec<String> {
     match (field.as_str(), after) {
         ("", Value::Null) => vec![format!("{object} is removed{}", describe_hardware(before))],
         ("", _) => vec![format!("{object} is added{}", describe_hardware(after))],
+        ("deleted", Value::Null) => vec!["it returns from the bin".to_owned()],
+        ("deleted", _) => vec!["it goes to the bin".to_owned()],
         // The master has hidden both values.
         _ if before == after => vec![format!("{} is changed", field_name(&path))],
         _ => compare(&path, before, after),
@@ -315,6 +317,13 @@ mod tests {
     fn a_change_of_a_hidden_value_is_named() {
         let lines = describe("osparams_private.key", json!("hidden"), json!("hidden"));
         assert_eq!(lines, ["private OS parameter key is changed"]);
+    }
+
+    #[test]
+    fn the_record_of_a_deletion_is_one_line() {
+        let record = json!({"name": "web1", "n_lost_nics": 0});
+        assert_eq!(describe("deleted", Value::Null, record.clone()), ["it goes to the bin"]);
+        assert_eq!(describe("deleted", record, Value::Null), ["it returns from the bin"]);
     }
 
     #[test]
