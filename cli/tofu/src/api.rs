@@ -80,7 +80,7 @@ impl Request {
 
 pub(crate) struct Answer {
     pub(crate) body: Value,
-    /// Whether it is that of an earlier request with the same idempotency key.
+    /// Whether it answered an earlier request with the same idempotency key.
     pub(crate) is_replayed: bool,
 }
 

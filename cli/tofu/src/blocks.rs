@@ -58,7 +58,7 @@ pub(crate) fn arrange(fields: &Fields, current: ValueAny, previous: Option<&Valu
     ValueAny::Map(entries)
 }
 
-/// The only required list is that of rules, of which the first match decides.
+/// The only required list holds the rules, of which the first match decides.
 fn has_fixed_order(field: &Field) -> bool {
     field.role == Role::Required
 }

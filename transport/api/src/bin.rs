@@ -9,7 +9,7 @@ use crate::Time;
 /// A deleted instance or disk that still has its data.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BinEntry {
-    /// That of the instance or the disk.
+    /// The UUID of the instance or the disk.
     pub uuid: Uuid,
     pub kind: BinEntryKind,
     /// The name that the instance had, or that the disk's instance has.

@@ -1,7 +1,7 @@
 //! The versions of objects, with which a client makes sure that it changes what it has read.
 //!
-//! A version covers what users configure. It does not cover what the cluster records by itself,
-//! such as the copies of an image or the last run of a schedule.
+//! A version covers what users configure. It does not cover what the cluster records for its own
+//! use, such as the copies of an image or the last run of a schedule.
 
 use gantry_model::config::backups::Repository;
 use gantry_model::config::drills::DrillPolicy;

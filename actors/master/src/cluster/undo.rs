@@ -15,7 +15,7 @@ use super::events::HistoryWalker;
 use crate::context::MasterContext;
 
 /// Maximum number of changes of objects since a job that can be undone. Each is kept in memory
-/// with a few KiB. A busy cluster has so many in a week or two.
+/// with a few KiB. A busy cluster reaches this number in a week or two.
 const EDITS_MAX: usize = 50_000;
 
 impl Handler<PlanUndo> for ClusterActor {

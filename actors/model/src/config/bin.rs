@@ -86,7 +86,7 @@ pub fn name_in_bin(name: &InstanceName, random: Uuid) -> InstanceName {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BinEntry {
-    /// That of the instance or the disk.
+    /// The UUID of the instance or the disk.
     pub uuid: Uuid,
     /// The name that the instance had, or that the disk's instance has.
     pub instance: InstanceName,

@@ -45,7 +45,7 @@ impl LogicalUnit for DiskPurge {
         let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
         let mut nodes = detached.nodes.clone();
         if nodes.is_empty() {
-            // Any node reaches shared storage, but that of its instance is known to.
+            // The instance's node is known to reach the shared storage.
             let own = state.instances.get(&detached.disk.instance).map(|owner| owner.primary);
             let hosts = state.nodes.values().filter(|node| node.vm_capable && !node.witness);
             let node = own.into_iter().chain(hosts.map(|node| node.uuid)).find(is_online);

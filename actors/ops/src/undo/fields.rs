@@ -30,7 +30,7 @@ pub(super) enum Object {
 #[derive(Clone, Debug)]
 pub struct Edit {
     pub(super) uuid: Uuid,
-    /// `None` if the cluster has made it by itself.
+    /// `None` if no job has made it.
     pub(super) job: Option<JobId>,
     pub(super) before: Option<Object>,
     pub(super) after: Option<Object>,

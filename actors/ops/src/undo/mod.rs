@@ -1,6 +1,6 @@
 //! Plans the opposite of a job, from the values that the history has of its objects.
 //!
-//! The result is an ordinary job, so it is checked like any other, with the rights of whoever
+//! The result is an ordinary job, so it is checked like any other, with the rights of the user who
 //! submits it. A field that no opcode here can set back is a reason to refuse, so an undo is never
 //! partial.
 

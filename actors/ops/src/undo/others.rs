@@ -190,7 +190,7 @@ impl Reversal<'_> {
                 let network = self.state.networks.get(&uuid.parse::<NetworkUuid>().ok()?)?;
                 let network_name = network.name.clone();
                 match old.networks.get(&network.uuid).cloned() {
-                    // The cluster connects a private network by itself.
+                    // The cluster connects a private network automatically.
                     _ if network.private.is_some() => return Some(()),
                     None => NetworkDisconnect { group_name, network_name }.into(),
                     Some(link) => OpRequest::from(NetworkConnect {

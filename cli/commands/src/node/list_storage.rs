@@ -20,7 +20,7 @@ use super::on_nodes::{OnNodesArgs, Row, list_on_nodes};
 pub(crate) struct Args {
     /// Type of storage: file, sharedfile, lvm-vg, lvm-pv, rados, gluster, zfs or san
     ///
-    /// The default is all enabled ones; in Ganeti's dialect, that of the default template.
+    /// The default is all enabled ones; in Ganeti's dialect, the default template's type.
     #[arg(short = 't', long, value_name = "TYPE", value_parser = parse_storage_kind)]
     storage_type: Option<StorageKind>,
     #[command(flatten)]

@@ -8,7 +8,7 @@ const APPLY: &[Argument] = &[
     PLAN,
     argument("prune", ArgumentKind::Flag, "Delete what this manifest has created and lacks now."),
     argument("digest", ArgumentKind::Text, "Refuse unless the changes are those of this plan."),
-    argument("project", ArgumentKind::Text, "For members; the default is that of the instances."),
+    argument("project", ArgumentKind::Text, "For members; the default is the instances' project."),
     REASON,
 ];
 
