@@ -439,7 +439,7 @@ impl Creation {
             osparams: op.osparams.clone(),
             osparams_private: op.osparams_private.clone(),
             disk_template: op.disk_template,
-            disks: disks::new_disks(op, guest::defaults(state, node.uuid)?, uuid, facts),
+            disks: disks::new_disks(op, guest::defaults(state, node.uuid)?, uuid, facts)?,
             nics,
             admin_state: AdminState::Down,
             // Moving the reservation to other nodes has used epochs.

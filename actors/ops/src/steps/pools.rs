@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::StoragePool;
-use gantry_model::config::{Cluster, Defaults, DiskTemplate, Node};
+use gantry_model::config::{Cluster, Defaults, DiskLocation, DiskTemplate, Node};
 use gantry_model::errors::Fault;
 use gantry_model::ids::GroupUuid;
 
@@ -48,10 +48,30 @@ pub(crate) fn for_new_disks(defaults: Defaults<'_>) -> impl Iterator<Item = Stor
 /// group away from them, and until then they would change its metadata without the lock.
 pub(crate) fn check_san_is_separate(defaults: Defaults<'_>) -> Result<(), Fault> {
     let Some(local) = &defaults.cluster.settings.vg_name else { return Ok(()) };
-    if for_new_disks(defaults).any(|pool| pool == StoragePool::named(DiskTemplate::San, local)) {
+    if is_san(local, defaults) {
         return Err(wrong_input(format!(
             "volume group {local} cannot be both the SAN's (vg) and that of local disks (vg_name)"
         )));
     }
     Ok(())
+}
+
+/// Refuses a local disk in the SAN's volume group, for the reasons of [`check_san_is_separate`].
+pub(crate) fn check_outside_san(
+    location: &DiskLocation,
+    defaults: Defaults<'_>,
+) -> Result<(), Fault> {
+    for (group, _) in location.logical_volumes() {
+        if is_san(group, defaults) {
+            return Err(wrong_input(format!(
+                "volume group {group} cannot be both the SAN's and that of a {} disk",
+                location.template()
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn is_san(group: &str, defaults: Defaults<'_>) -> bool {
+    for_new_disks(defaults).any(|pool| pool == StoragePool::named(DiskTemplate::San, group))
 }

@@ -64,6 +64,13 @@ pub(super) fn check(
     for group in state.groups.values() {
         pools::check_san_is_separate(Defaults { cluster: new, group: Some(group) })?;
     }
+    for instance in state.instances.values() {
+        let group = state.group_of(instance.primary).and_then(|group| state.groups.get(&group));
+        let defaults = Defaults { cluster: new, group: group.map(AsRef::as_ref) };
+        for disk in &instance.disks {
+            pools::check_outside_san(&disk.location, defaults)?;
+        }
+    }
     let mut warnings = Vec::new();
     let mut found = Vec::new();
     let mut san_views = Vec::new();

@@ -286,6 +286,26 @@ fn the_san_and_local_disks_cannot_share_a_volume_group() {
     assert!(fixture.check_error(local).1.contains("cannot be both"));
 }
 
+fn create_in_group(group: &str) -> InstanceCreate {
+    let mut op = InstanceCreate { disk_template: DiskTemplate::Plain, ..create() };
+    op.disks[0].vg = Some(group.to_owned());
+    op
+}
+
+#[test]
+fn a_local_disk_cannot_choose_the_volume_group_of_the_san() {
+    let mut fixture = with_lvm();
+    fixture.run(attach_san("san"));
+    assert!(fixture.check_error(create_in_group("san")).1.contains("cannot be both"));
+}
+
+#[test]
+fn a_volume_group_with_local_disks_cannot_become_the_san() {
+    let mut fixture = with_lvm();
+    fixture.run(create_in_group("other"));
+    assert!(fixture.check_error(attach_san("other")).1.contains("cannot be both"));
+}
+
 #[test]
 fn attaching_a_storage_again_checks_it_again() {
     let mut fixture = with_lvm();

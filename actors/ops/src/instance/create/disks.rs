@@ -16,6 +16,7 @@ use gantry_model::rpc::facts::{Fact, FactQuery, Facts, TypedQuery};
 use gantry_model::units::MiB;
 
 use super::{DISK_SIZE_MAX, DISKS_MAX};
+use crate::steps::pools;
 use crate::steps::{guest, links};
 use crate::{require_answer, wrong_input};
 
@@ -180,7 +181,7 @@ pub(super) fn new_disks(
     defaults: Defaults<'_>,
     instance: InstanceUuid,
     facts: &Facts,
-) -> Vec<Disk> {
+) -> Result<Vec<Disk>, Fault> {
     let disk = |(index, request): (u32, &DiskRequest)| {
         let uuid = DiskUuid(guest::derive_uuid(facts, "disk", index));
         let location = (op.disk_template.rules().locate)(&NewDisk {
@@ -193,10 +194,11 @@ pub(super) fn new_disks(
             defaults,
         });
         let location = location.with_disk_options(request.metavg.as_ref(), request.spindles);
+        pools::check_outside_san(&location, defaults)?;
         let size = request.size;
         let mode = request.mode;
         let name = request.name.clone();
-        Disk {
+        Ok(Disk {
             uuid,
             instance,
             index,
@@ -207,7 +209,7 @@ pub(super) fn new_disks(
             growth: None,
             damage: None,
             origin: None,
-        }
+        })
     };
     (0..).zip(&op.disks).map(disk).collect()
 }

@@ -29,6 +29,7 @@ use crate::instance::checks::nics::device_name;
 use crate::instance::create::{check_disk, check_enabled};
 use crate::instance::rename::change_disk_owner;
 use crate::steps::guest;
+use crate::steps::pools;
 use crate::{format_names, require_answer, wrong_input, wrong_state};
 
 pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
@@ -375,6 +376,9 @@ fn new_disk(
     let ext_params = &request.ext_params;
     let new =
         NewDisk { uuid, index, instance: &instance.name, pool, directory, ext_params, defaults };
+    let location =
+        (template.rules().locate)(&new).with_disk_options(values.metavg.as_ref(), values.spindles);
+    pools::check_outside_san(&location, defaults)?;
     Ok(Disk {
         growth: None,
         uuid,
@@ -383,8 +387,7 @@ fn new_disk(
         size,
         mode: values.mode.unwrap_or_default(),
         name: device_name(values.name.as_ref(), None),
-        location: (template.rules().locate)(&new)
-            .with_disk_options(values.metavg.as_ref(), values.spindles),
+        location,
         damage: None,
         origin: None,
     })
