@@ -38,8 +38,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         confirm_or_abort(ctx, &question, "Undo the job").await?;
     }
     match run_job(ctx, ops, args.job.submit).await? {
-        Some(end) => follow_submitted(ctx, &end).await,
-        None => Ok(()),
+        Some(end) if args.job.takes_effect() => {
+            follow_submitted(ctx, &end).await?;
+            ctx.print_message(&format!("Job {} has undone job {}.", end.job, args.id))
+        }
+        _ => Ok(()),
     }
 }
 
