@@ -98,7 +98,8 @@ class Roles(ClusterTestCase):
                     with self.subTest(request, caller=caller):
                         answer = self.call_as(caller, request)
                         # The instance has no devices, snapshots or replica.
-                        lacks_part = answer.status == 404 and ("has no" in answer.text or "there is no" in answer.text)
+                        part = re.search("/own/(disk|interface|snapshot|replica)", request)
+                        lacks_part = answer.status == 404 and part and f"no {part[1]}" in answer.text
                         self.assertTrue(answer.status in [200, 202, 400, 409, 503] or lacks_part, answer.text)
         self.api.run_job("POST /3/instances/own/start")
 
