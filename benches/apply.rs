@@ -12,8 +12,14 @@ use crate::harness::{Budget, Figure, Options};
 const EXISTING: usize = 1_000;
 const NEW: usize = 200;
 
-/// The least that a policy allows. With it, all instances fit into 5 GiB.
+/// With this much, all instances fit into 5 GiB.
 const MEMORY_MIB: u32 = 4;
+
+/// Lets one node have that many small instances.
+const POLICY: &str = "cluster modify --ipolicy-vcpu-ratio 10000 --ipolicy-spindle-ratio 10000 \
+    --ipolicy-bounds-specs \
+    min:cpu-count=1,disk-count=0,disk-size=1,memory-size=4,nic-count=0,spindle-use=0/\
+    max:cpu-count=8,disk-count=8,disk-size=4096,memory-size=4096,nic-count=8,spindle-use=8";
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let (n_existing, n_new) = (options.repeats(EXISTING), options.repeats(NEW));
@@ -23,11 +29,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             let daemon = start_with_instances(n_existing).await?;
             let file = write_manifest(&daemon, n_existing)?;
             for _ in 0..5 {
-                checks.push(daemon.measure_command(&["apply", "--check", "-f", &file])?.wall_ms);
-                lists.push(daemon.measure_command(&["instance", "list"])?.wall_ms);
+                checks
+                    .push(daemon.measure_own_command(&["apply", "--check", "-f", &file])?.wall_ms);
+                lists.push(daemon.measure_own_command(&["instance", "list"])?.wall_ms);
             }
             let file = write_manifest(&daemon, n_existing + n_new)?;
-            applied.push(daemon.measure_command(&["apply", "--yes", "-f", &file])?.wall_ms);
+            applied.push(daemon.measure_own_command(&["apply", "--yes", "-f", &file])?.wall_ms);
             drop(daemon);
 
             let daemon = start_with_instances(n_existing).await?;
@@ -47,8 +54,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 
 async fn start_with_instances(n: usize) -> anyhow::Result<DaemonFixture> {
     let daemon = DaemonFixture::start().await?;
+    daemon.measure_command(&Vec::from_iter(POLICY.split(' ')))?;
     let file = write_manifest(&daemon, n)?;
-    daemon.measure_command(&["apply", "--yes", "-f", &file])?;
+    daemon.measure_own_command(&["apply", "--yes", "-f", &file])?;
     Ok(daemon)
 }
 

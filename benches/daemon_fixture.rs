@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -110,9 +110,19 @@ impl DaemonFixture {
 
     /// Runs a `gantry` command to completion and returns its cost.
     pub(crate) fn measure_command(&self, args: &[&str]) -> anyhow::Result<Cost> {
+        self.measure(command(&self.binary), args)
+    }
+
+    /// Like [`Self::measure_command`], in Gantry's own dialect instead of Ganeti's.
+    pub(crate) fn measure_own_command(&self, args: &[&str]) -> anyhow::Result<Cost> {
+        let mut command = command(&self.binary);
+        command.env("GANTRY_DIALECT", "gantry");
+        self.measure(command, args)
+    }
+
+    fn measure(&self, mut command: Command, args: &[&str]) -> anyhow::Result<Cost> {
         let start = Instant::now();
         let before = children_cpu_us()?;
-        let mut command = command(&self.binary);
         command.args(args).stdin(Stdio::null());
         if args != ["--version"] {
             command.arg("--state-dir").arg(self.state_dir());
