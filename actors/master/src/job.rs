@@ -40,8 +40,9 @@ use gantry_wire::TraceId;
 use tracing::field::{DisplayValue, display};
 
 use self::master_handle::MasterHandle;
+use self::nodes::extend_facts;
+pub(crate) use self::nodes::gather_facts;
 use self::nodes::{call_node, gather_follow_up_facts, is_abandoned, select_callee};
-pub(crate) use self::nodes::{extend_facts, gather_facts};
 use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
 use crate::job::expected::{check_expected, check_membership};

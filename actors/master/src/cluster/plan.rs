@@ -1,5 +1,6 @@
 //! Computes the locks, nodes, steps and changes of a job without running it (`--plan`).
 
+mod answers;
 mod manifest;
 
 use std::collections::BTreeSet;
@@ -23,12 +24,12 @@ use gantry_runtime::{Context, Handler, Reply};
 use gantry_store::Snapshot;
 use tokio::time::Instant;
 
+use self::answers::Answers;
 use super::ClusterActor;
 use super::host_names::qualify_names;
 use super::query_pool::{QueryPermit, is_read_only};
 use super::submit::{check_job, complete_names};
 use crate::context::MasterContext;
-use crate::job::{extend_facts, gather_facts};
 
 /// Maximum number of stages in which an opcode acquires locks. The longest has three; a logical
 /// unit that never reaches its last stage has a bug.
@@ -81,7 +82,9 @@ impl ClusterActor {
             if !reply.is_wanted() {
                 return;
             }
-            let planner = Planner { context, permit, deadline, may_submit, current: state };
+            let answers = Answers::default();
+            let planner =
+                Planner { context, permit, deadline, may_submit, current: state, answers };
             reply.send(plan(planner).await);
         };
         ctx.spawn_then(planning, |_, (), _| {});
@@ -95,6 +98,7 @@ struct Planner<'a> {
     may_submit: bool,
     /// The current configuration. A read-only client may query nodes only about what it contains.
     current: Snapshot,
+    answers: Answers,
 }
 
 impl Planner<'_> {
@@ -147,7 +151,7 @@ impl Planner<'_> {
         let queries = self.compute(op, state, ask).await?;
         let (stubbed, queries) = stub_side_effects(queries);
         check_queries(&queries, &self.current, self.may_submit)?;
-        let mut facts = gather_facts(self.context.clone(), queries).await;
+        let mut facts = self.answers.gather(&self.context, queries).await;
         facts.answers.extend(stubbed);
         forget_stopped_guests(&mut facts, &self.current, state);
         for _ in 0..gantry_ops::more_rounds(op) {
@@ -159,7 +163,7 @@ impl Planner<'_> {
             let mut from_client = more.clone();
             from_client.retain(|(_, query)| !is_about_running_guest(query, &facts));
             check_queries(&from_client, &self.current, self.may_submit)?;
-            facts = extend_facts(self.context.clone(), more, facts).await;
+            facts.answers.extend(self.answers.gather(&self.context, more).await.answers);
         }
         Ok(facts)
     }

@@ -87,7 +87,7 @@ pub(crate) async fn gather_follow_up_facts(
 }
 
 /// Sends more queries and adds their answers to `facts`.
-pub(crate) async fn extend_facts(
+pub(super) async fn extend_facts(
     context: MasterContext,
     more: Vec<(NodeUuid, FactQuery)>,
     mut facts: Facts,
