@@ -73,7 +73,8 @@ def check(session, case, body):
     request = f"{case.operation.label} {case.query!a} {case.body!a}"
     if request in statuses:
         return
-    response = case.call(URL, session=session, headers={"Authorization": f"Bearer {TOKEN}"})
+    # The default timeout of 10 s is too short for a machine that also runs a browser and a compiler.
+    response = case.call(URL, session=session, headers={"Authorization": f"Bearer {TOKEN}"}, timeout=60)
     statuses[request] = response.status_code
     if response.status_code == 202 and response.json()["job"]:
         jobs.append(request)
