@@ -1,8 +1,8 @@
 //! Turns the API's descriptions of objects into opcodes, and compares them with a cluster. The
 //! gateway and the commands share it, so a description means the same in a request and in a file.
 //!
-//! [`compare`] finds the differences between a manifest and the configuration, without I/O.
-//! [`Proposal`] adds the master's plan for them. [`export`] is the opposite of [`compare`].
+//! [`compare()`] finds the differences between a manifest and the configuration, without I/O.
+//! [`Proposal`] adds the master's plan for them. [`export()`] is the opposite of [`compare()`].
 
 pub mod blame;
 pub mod compare;
