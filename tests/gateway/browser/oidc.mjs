@@ -44,6 +44,14 @@ own.use(async (context, next) => {
   if (context.status !== 200) context.body = "";
   else Object.assign(context.body, { expires_in: "600", scope: ["openid"], address: "here" });
 });
+// A server may close an idle connection just when the next request arrives. This one always does.
+const usedSockets = new WeakSet();
+own.use(async (context, next) => {
+  if (!context.get("user-agent").startsWith("gantry/")) return next();
+  if (usedSockets.has(context.socket)) return context.socket.resetAndDestroy();
+  usedSockets.add(context.socket);
+  await next();
+});
 const server = own.listen(+new URL(issuer).port, "127.0.0.1");
 after(() => (server.close(), server.closeAllConnections()));
 
