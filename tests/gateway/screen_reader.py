@@ -1,6 +1,6 @@
 """Tests the web interface with the keyboard and the screen reader Orca.
 
-Needs the packages orca, speech-dispatcher-espeak-ng, xvfb, xdotool, openbox and dbus-x11.
+Needs the packages chromium, orca, speech-dispatcher-espeak-ng, xvfb, xdotool, openbox and dbus-x11.
 """
 
 import os

@@ -10,7 +10,8 @@ export const DESKTOP = { width: 1440, height: 900 };
 const webDirectory = process.env.GANTRY_TEST_WEB;
 
 const browser = await chromium.launch({
-  executablePath: "/usr/bin/chromium",
+  // The full browser spends seconds on its own toolbar for each test, even if it is headless.
+  executablePath: "/usr/bin/chromium-headless-shell",
   // A page that the test serves has no address, so Chromium would keep it away from localhost.
   args: webDirectory ? ["--disable-features=LocalNetworkAccessChecks"] : [],
 });
