@@ -42,6 +42,10 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// How often conditions are checked, in virtual time.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The interval grows to this during a long wait, whose checks would otherwise cost more CPU time
+/// than the idle cluster.
+const LONG_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// How long a join token is valid.
 const TOKEN_LIFETIME: Millis = Millis(3_600_000);
 
@@ -579,10 +583,11 @@ impl SimCluster {
     /// # Panics
     /// If it does not become true within twenty minutes of virtual time.
     pub async fn wait_until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let start = Instant::now();
         while !holds(self) {
-            assert!(Instant::now() < deadline, "never: {what}");
-            tokio::time::sleep(POLL_INTERVAL).await;
+            assert!(start.elapsed() < WAIT_TIMEOUT, "never: {what}");
+            let interval = (start.elapsed() / 100).clamp(POLL_INTERVAL, LONG_POLL_INTERVAL);
+            tokio::time::sleep(interval).await;
         }
     }
 
