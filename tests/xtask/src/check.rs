@@ -58,6 +58,14 @@ pub(crate) enum Step {
 const BACKGROUND_STEPS: [Step; 5] =
     [Step::LabImages, Step::Web, Step::Clippy, Step::Docs, Step::Proof];
 
+/// With the examples, cargo selects the same features as for clippy, and reuses its results.
+const DOCUMENT: &str = "doc --no-deps --lib --examples --bin gantry --bin xtask";
+
+/// Makes any command of cargo run clippy on the workspace's crates. Unlike with `cargo clippy`, the
+/// documentation or a build then needs no second pass over the code.
+const WITH_CLIPPY: [(&str, &str); 2] =
+    [("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"), ("RUSTFLAGS", "-D warnings")];
+
 /// Runs all steps in the order of their declaration, except those of [`BACKGROUND_STEPS`].
 pub(crate) fn run_all() -> Result<()> {
     let foreground = Step::value_variants().iter().filter(|step| !BACKGROUND_STEPS.contains(step));
@@ -109,11 +117,11 @@ impl Step {
     fn run(self) -> Result<()> {
         match self {
             Self::Format => run_line("cargo fmt --all --check"),
-            Self::Clippy => run(lint("clippy --all-targets").args(["--", "-D", "warnings"])),
+            Self::Clippy => run(&mut lint("check --all-targets")),
             Self::Shellcheck => run_shellcheck(),
             Self::Deny => run_line("cargo deny --locked --workspace check licenses bans sources"),
             Self::Web => build::check_web(),
-            Self::Docs => run(lint("doc --no-deps").env("RUSTDOCFLAGS", "-D warnings")),
+            Self::Docs => run(lint(DOCUMENT).env("RUSTDOCFLAGS", "-D warnings")),
             Self::Demo => run(command_line("timeout 300")
                 .arg(build::build_program()?)
                 .args(["demo", "--offline"])),
@@ -143,15 +151,16 @@ impl Step {
 /// Lints have their own build directory. Otherwise the tests would wait for cargo's lock on it.
 fn lint(words: &str) -> std::process::Command {
     let mut cargo = command_line(&format!("cargo {words} --locked --workspace --quiet"));
-    cargo.arg("--target-dir").arg(target_dir().join("lint"));
+    cargo.arg("--target-dir").arg(target_dir().join("lint")).envs(WITH_CLIPPY);
     cargo
 }
 
 fn check_provider() -> Result<()> {
     let target = target_dir().join("tofu");
-    for words in ["fmt --check", "clippy --locked -- -D warnings", "build --locked"] {
+    for words in ["fmt --check", "build --locked"] {
         run(command_line(&format!("cargo {words}"))
             .current_dir("cli/tofu")
+            .envs(WITH_CLIPPY)
             .env("CARGO_TARGET_DIR", &target))?;
     }
     run(command("tests/gateway/run").arg(build::build_program()?).arg("opentofu.Provider"))
