@@ -28,12 +28,6 @@ pub(crate) fn cluster_with_ceph<const N: usize>() -> [Machine; N] {
     machines
 }
 
-pub(crate) fn cluster_with_gluster<const N: usize>() -> [Machine; N] {
-    let machines = cluster();
-    machines[0].start_gluster();
-    machines
-}
-
 /// Backs up `web1`, writes a little, and checks that the next backup reads only the changes.
 fn back_up_twice(lab: &Machine) {
     let write = format!("rbd bench --io-type write --io-threads 1 {IMAGE}");

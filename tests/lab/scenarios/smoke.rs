@@ -1,6 +1,6 @@
 //! One short scenario for each backend. `cargo xtask check` runs these.
 
-use gantry_lab::{Hardware, Machine, boot, form_cluster};
+use gantry_lab::{Hardware, Machine, boot, form_cluster, poll};
 
 use crate::drbd::assert_in_sync;
 use crate::xen::HVPARAMS;
@@ -52,16 +52,37 @@ fn drbd() {
     crate::drbd::remove_and_check(&[&lab1, &lab2]);
 }
 
+/// Forms a cluster that has only this shared storage, once it is running. The node would otherwise
+/// keep probing servers that do not answer, and an emulated one then misses its deadlines.
+fn cluster_on(start_storage: fn(&Machine), options: &str) -> Machine {
+    let [lab] = boot(Hardware::Plain);
+    lab.set_up_shared_storage();
+    start_storage(&lab);
+    form_cluster(std::slice::from_ref(&lab), &format!("--enabled-disk-templates {options}"));
+    lab
+}
+
+/// Waits until the node measures Ceph's free space in time for this command. Emulated, each call of
+/// `ceph` takes many seconds, and the node's health check makes several. A refusal changes nothing.
+#[track_caller]
+fn run_when_ceph_answers(lab: &Machine, command: &str) {
+    let output = poll(
+        || lab.try_run(command),
+        |output| output.succeeded() || !output.matches("could not query its storage within"),
+    );
+    assert!(output.succeeded(), "{output}");
+}
+
 #[test]
 #[ignore = "needs the lab"]
 fn rbd() {
-    let [lab] = crate::shared::cluster_with_ceph();
-    lab.add_guest("-t rbd -s 8M");
+    let lab = cluster_on(Machine::start_ceph, "rbd -D rbd:namespace=guests");
+    run_when_ceph_answers(&lab, "gantry instance add --no-nics --image /srv/tiny.img -s 8M web1");
     lab.wait_for_guest_boot(1);
     assert_has_actor(&lab, "storage/rbd");
     lab.run("rbd device list").assert_matches(r"rbd +guests .*\.rbd\.disk0");
 
-    lab.run("gantry instance grow-disk web1 0 8M");
+    run_when_ceph_answers(&lab, "gantry instance grow-disk web1 0 8M");
     lab.run("rbd export --no-progress rbd/guests/$(rbd ls rbd/guests) /tmp/disk");
     lab.run("stat -c %s /tmp/disk").assert_is("16777216");
     lab.run("od -An -tu4 -j 512 -N 4 /tmp/disk").assert_is("1");
@@ -73,7 +94,7 @@ fn rbd() {
 #[test]
 #[ignore = "needs the lab"]
 fn gluster() {
-    let [lab] = crate::shared::cluster_with_gluster();
+    let lab = cluster_on(Machine::start_gluster, "gluster -D gluster:host=lab1");
     lab.add_guest("-t gluster -s 8M");
     lab.wait_for_guest_boot(1);
     assert_has_actor(&lab, "storage/gluster");
