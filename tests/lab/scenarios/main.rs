@@ -29,6 +29,7 @@ mod private;
 mod qa;
 mod readme;
 mod recordings;
+mod recycle_bin;
 mod replicas;
 mod s3;
 mod sequences;
