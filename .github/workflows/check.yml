@@ -14,6 +14,10 @@ concurrency:
 
 jobs:
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        options: ["", "--extended"]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
@@ -26,4 +30,4 @@ jobs:
         with:
           node-version: 26
       - run: git config --global --add safe.directory "$PWD"
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ matrix.options }}

@@ -1,4 +1,4 @@
-//! One short scenario for each backend. `cargo xtask check` runs these.
+//! One short scenario for each backend. `cargo xtask check --extended` runs these.
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster, poll};
 

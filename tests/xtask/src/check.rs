@@ -1,4 +1,4 @@
-//! The checks that every change must pass. A step whose tool is missing fails; none is skipped.
+//! The basic and the extended check. A step whose tool is missing fails; none is skipped.
 
 use std::fs::File;
 use std::time::Instant;
@@ -39,18 +39,27 @@ pub(crate) enum Step {
     Simulation,
     /// The simulation notices each safeguard that is taken away
     Proof,
-    /// Real daemons that are killed, disconnected and out of disk space
-    Attack,
-    /// The gateway with Ganeti's clients, a browser and an OpenID provider
-    Gateway,
-    /// The provider, which is a workspace of its own, with the real OpenTofu
-    Tofu,
-    /// The images of the lab's machines
-    LabImages,
-    /// One short scenario for each real backend
-    Lab,
     /// The Debian packages and the manual, made of the tests' build
     Package,
+    /// Extended: real daemons that are killed, disconnected and out of disk space
+    Attack,
+    /// Extended: the gateway with Ganeti's clients, a browser and an OpenID provider
+    Gateway,
+    /// Extended: the provider, which is a workspace of its own, with the real OpenTofu
+    Tofu,
+    /// Extended: the images of the lab's machines
+    LabImages,
+    /// Extended: one short scenario for each real backend
+    Lab,
+}
+
+/// Together the two take more than an hour on two cores, so CI runs them as separate jobs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Suite {
+    /// Lints, the README's two commands, tests with QEMU, the simulation and the packages.
+    Basic,
+    /// The finished program under attack, with foreign clients, and on the lab's machines.
+    Extended,
 }
 
 /// These steps have no timeouts, so they run at idle priority alongside the build and the tests.
@@ -66,11 +75,11 @@ const DOCUMENT: &str = "doc --no-deps --lib --examples --bin gantry --bin xtask"
 const WITH_CLIPPY: [(&str, &str); 2] =
     [("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"), ("RUSTFLAGS", "-D warnings")];
 
-/// Runs all steps in the order of their declaration, except those of [`BACKGROUND_STEPS`].
-pub(crate) fn run_all() -> Result<()> {
-    let foreground = Step::value_variants().iter().filter(|step| !BACKGROUND_STEPS.contains(step));
+/// Runs the steps in the order of their declaration, except those of [`BACKGROUND_STEPS`].
+pub(crate) fn run_suite(suite: Suite) -> Result<()> {
+    let foreground = suite.steps().filter(|step| !BACKGROUND_STEPS.contains(step));
     // The failure of a quick step should not have to wait for the background.
-    let (quick, slow): (Vec<Step>, Vec<Step>) = foreground.partition(|step| **step < Step::Demo);
+    let (quick, slow): (Vec<Step>, Vec<Step>) = foreground.partition(|step| *step < Step::Demo);
     run_steps(&quick)?;
 
     let log_path = target_dir().join("check-background.log");
@@ -78,7 +87,7 @@ pub(crate) fn run_all() -> Result<()> {
     let mut background = command_line("chrt --idle 0")
         .arg(target_dir().join("debug/xtask"))
         .arg("check")
-        .args(BACKGROUND_STEPS.map(Step::name))
+        .args(BACKGROUND_STEPS.into_iter().filter(|step| step.suite() == suite).map(Step::name))
         .stdout(log.try_clone()?)
         .stderr(log)
         .spawn()
@@ -89,6 +98,10 @@ pub(crate) fn run_all() -> Result<()> {
     outcome?;
     println!("{}", std::fs::read_to_string(log_path)?);
     ensure!(status.success(), "a step in the background failed");
+    if suite == Suite::Basic {
+        let omitted: Vec<String> = Suite::Extended.steps().map(Step::name).collect();
+        println!("Not run: {}. `cargo xtask check --extended` runs these.", omitted.join(", "));
+    }
     Ok(())
 }
 
@@ -109,7 +122,22 @@ pub(crate) fn run_steps(steps: &[Step]) -> Result<()> {
     outcome
 }
 
+impl Suite {
+    fn steps(self) -> impl Iterator<Item = Step> {
+        Step::value_variants().iter().copied().filter(move |step| step.suite() == self)
+    }
+}
+
 impl Step {
+    fn suite(self) -> Suite {
+        match self {
+            Self::Attack | Self::Gateway | Self::Tofu | Self::LabImages | Self::Lab => {
+                Suite::Extended
+            }
+            _ => Suite::Basic,
+        }
+    }
+
     fn name(self) -> String {
         self.to_possible_value().expect("no step is hidden").get_name().to_owned()
     }
@@ -133,6 +161,7 @@ impl Step {
             )?),
             Self::Simulation => simulate("--seeds 300 --minutes 1"),
             Self::Proof => simulate("--prove --seeds 100"),
+            Self::Package => build::build_package(&build::build_program()?),
             Self::Attack => {
                 let mut attack = command_line("tests/attack/attack.py --minutes 2 --program");
                 run(attack.arg(build::build_program()?))
@@ -143,7 +172,6 @@ impl Step {
                 run(command_line("tests/lab/machine build").env("GANTRY_LAB_XEN", "single"))
             }
             Self::Lab => lab::run_scenarios(&["smoke::"], &[]),
-            Self::Package => build::build_package(&build::build_program()?),
         }
     }
 }

@@ -40,6 +40,9 @@ enum Task {
     Check {
         /// Run only these steps
         steps: Vec<check::Step>,
+        /// Run the extended steps instead of the basic ones
+        #[arg(long, conflicts_with = "steps")]
+        extended: bool,
     },
     /// Run scenarios on real hypervisors and storage; needs root
     ///
@@ -85,8 +88,9 @@ fn run_task(task: Task) -> Result<()> {
             Err(demo.exec()).context("cannot start the demo")
         }
         Task::Test(args) => test::run_tests(&args),
-        Task::Check { steps } if steps.is_empty() => check::run_all(),
-        Task::Check { steps } => check::run_steps(&steps),
+        Task::Check { extended: true, .. } => check::run_suite(check::Suite::Extended),
+        Task::Check { steps, .. } if steps.is_empty() => check::run_suite(check::Suite::Basic),
+        Task::Check { steps, .. } => check::run_steps(&steps),
         Task::Lab(args) => lab::run_lab(&args),
         Task::Bench { arguments } => bench::run_benchmarks(&arguments),
         Task::Embedding => embedding::run_example(),
