@@ -113,14 +113,11 @@ fn a_missing_full_or_degraded_pool_is_named() {
     lab1.run("zpool online tank /dev/vdb; zfs inherit sync tank; zfs destroy tank/gantry/x");
 
     // Because of the snapshot, the guest's writes need new space.
-    lab1.run("gantry instance snapshot web1; zpool sync");
-    let used = lab1.run("zfs list -Hpo used tank/gantry").last_number(r"(\d+)");
-    // ZFS refuses the quota if its estimate of the guest's pending writes exceeds it.
-    lab1.run("pkill -STOP qemu-system; zpool sync");
-    lab1.run(&format!("zfs set quota={} tank/gantry", used + (16 << 20)));
+    lab1.run("gantry instance snapshot web1");
+    // ZFS refuses a quota that pending writes would exceed, and throttles writes just below one.
+    lab1.run("pkill -STOP qemu-system; zpool sync; zpool sync");
+    lab1.run("zfs set quota=$(zfs list -Hpo used tank/gantry) tank/gantry");
     lab1.run("pkill -CONT qemu-system");
-    lab1.run("zfs create -s -V 64M tank/gantry/x; zvol_wait");
-    lab1.assert_fails("dd if=/dev/urandom of=/dev/zvol/tank/gantry/x bs=64K oflag=direct", "error");
     lab1.wait_for("gantry instance info web1", "it is paused");
     lab1.run(VERIFY).assert_matches("ERROR: node lab1.example: ZFS pool tank is full");
     lab1.assert_fails(&format!("{ADD_EMPTY} -s 4M web2"), "not enough space in ZFS pool tank");
