@@ -1,8 +1,8 @@
-//! The bin on DRBD and LVM. The guest counts its boots on its disk.
+//! The bin and `undo` on DRBD and LVM. The guest counts its boots on its disk.
 
 use gantry_lab::Machine;
 
-use crate::drbd::{cluster, remove_and_check};
+use crate::drbd::{assert_in_sync, cluster, remove_and_check};
 
 /// Only this dialect has the bin.
 const GANTRY: &str = "GANTRY_DIALECT=gantry gantry";
@@ -43,5 +43,21 @@ fn a_deleted_guest_on_lvm_moves_when_its_node_is_emptied() {
     lab2.run("lvs --noheadings").assert_is("");
 
     restore_and_boot(&lab1);
+    remove_and_check(&[&lab1, &lab2]);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_running_guest_on_drbd_migrates_after_its_deletion_is_undone() {
+    let [lab1, lab2] = cluster();
+    lab1.add_guest("-t drbd -n lab1:lab2 -s 8M");
+    lab1.wait_for_guest_boot(1);
+    let deletion = lab1.submit(&format!("{GANTRY} instance delete --yes web1"));
+    lab1.run(&format!("gantry job watch {deletion}"));
+
+    lab1.run(&format!("{GANTRY} undo --yes {deletion}"));
+    lab1.wait_for_guest_boot(2);
+    lab1.run("gantry instance migrate -f web1");
+    assert_in_sync(&lab2);
     remove_and_check(&[&lab1, &lab2]);
 }
