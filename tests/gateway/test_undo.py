@@ -1,6 +1,10 @@
 """Tests the bin and the undo of jobs, with the bytes on the disks and with the rights of members."""
 
-from fixture import ClusterTestCase, wait_until
+import os
+import pty
+import subprocess
+
+from fixture import PROGRAM, ClusterTestCase, wait_until
 
 VOLATILE = {"modified", "used_cpus", "used_memory_mib", "free_memory_mib", "free_disk_mib"}
 
@@ -27,6 +31,20 @@ class UndoTestCase(ClusterTestCase):
     def entry(self, instance, **options):
         [entry] = [entry for entry in self.api.items("/3/bin", **options) if entry["instance"] == instance]
         return f"/3/bin/{entry['uuid']}"
+
+    def confirm_after(self, change, *args):
+        """Runs a command, calls `change` while it asks, and then agrees. Returns what it prints afterwards."""
+        terminal, its_end = pty.openpty()
+        self.addCleanup(os.close, terminal)
+        with subprocess.Popen([PROGRAM, *map(str, args)], stdin=its_end, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                              text=True, env={**os.environ, "GANTRY_DIALECT": "gantry"}) as process:
+            os.close(its_end)
+            question = ""
+            while "?" not in question:
+                question += process.stdout.read(1) or self.fail(f"it has not asked: {question}")
+            change()
+            os.write(terminal, b"y\n")
+            return process.stdout.read()
 
     def assert_problem(self, status, text, *request, **options):
         answer = self.api.call(*request, **options)
@@ -232,6 +250,12 @@ class Undo(UndoTestCase):
         self.api.run_job("PATCH /3/cluster", {"bin_time_s": 0})
         self.addCleanup(self.api.run_job, "PATCH /3/cluster", {"bin_time_s": 3600})
         self.assert_problem(409, "has no bin", f"POST /3/jobs/{job['id']}/undo")
+
+    def test_a_change_during_the_question_is_not_overwritten(self):
+        self.create("asked", start=False)
+        job = self.api.run_job("PATCH /3/instances/asked", {"vcpus": 2})
+        self.confirm_after(lambda: self.api.run_job("PATCH /3/instances/asked", {"vcpus": 3}), "undo", job["id"])
+        self.assert_fields(self.read("/3/instances/asked"), vcpus=3)
 
     def test_an_archived_job_is_undone(self):
         self.create("past", start=False)

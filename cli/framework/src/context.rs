@@ -298,10 +298,12 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Builds an opcode request with the given options and the reason trail.
+    /// Builds an opcode request with the given options and the reason trail. Preconditions stay.
     #[must_use]
     pub fn request(&self, op: impl Into<OpRequest>, options: &OpOptions) -> OpRequest {
+        let OpRequest { op, common: OpCommon { expected, .. } } = op.into();
         let common = OpCommon {
+            expected,
             dry_run: options.dry_run,
             priority: options.priority,
             origin: self.origin(),
@@ -309,7 +311,7 @@ impl<'a> Context<'a> {
             debug_level: self.globals.debug.into(),
             ..OpCommon::default()
         };
-        OpRequest { common, ..op.into() }
+        OpRequest { op, common }
     }
 
     /// Whether `--json` was given.
