@@ -132,6 +132,13 @@ class Apply(ApplyTestCase):
         self.api.run_job("PATCH /3/instances/raced", {"vcpus": 2})
         self.assertEqual(self.api.call(f"POST /3/apply?digest={digest}", manifest).json["code"], "changed_meanwhile")
 
+    def test_a_plan_that_has_promised_the_bin_is_refused_without_one(self):
+        self.apply({"name": "promise", "instances": [instance("promised")]})
+        digest = self.api.change("POST /3/apply?prune=true&plan=true", {"name": "promise"})["digest"]
+        self.api.run_job("PATCH /3/cluster", {"bin_time_s": 0})
+        self.addCleanup(self.api.run_job, "PATCH /3/cluster", {"bin_time_s": 3600})
+        self.assertEqual(self.api.call(f"POST /3/apply?prune=true&digest={digest}", {"name": "promise"}).json["code"], "changed_meanwhile")
+
     def test_a_waiting_change_is_refused_if_its_object_has_changed(self):
         self.apply({"instances": [instance("late")]})
         with self.api.paused_jobs(["opcode", ["=", "OP_ID", "OP_INSTANCE_SET_PARAMS"]]):

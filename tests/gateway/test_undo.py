@@ -172,6 +172,17 @@ class Bin(UndoTestCase):
             self.assert_problem(409, "about to purge", f"POST {self.entry('doomed')}/restore")
         self.api.wait_for_job(job)
 
+    def test_what_was_promised_the_bin_is_kept_if_it_is_turned_off_during_the_question(self):
+        job = self.create("told", start=False, disks=[{"size_mib": 4}] * 2)
+        self.create("also", start=False)
+        turn_off = lambda: self.api.run_job("PATCH /3/cluster", {"bin_time_s": 0})
+        for command in [f"undo {job['id']}", "instance delete told", "instance delete told also", "instance set --disk 0:remove told"]:
+            with self.subTest(command):
+                answer = self.confirm_after(turn_off, *command.split())
+                self.api.run_job("PATCH /3/cluster", {"bin_time_s": 3600})
+                self.assertIn("the bin has been turned off", answer)
+                self.assertEqual(self.read_disk("told"), "told")
+
     def test_a_restoration_must_fit_into_the_quota(self):
         self.api.add_project("tight", quota={"vcpus": 1})
         self.create("first", project="tight")

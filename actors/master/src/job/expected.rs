@@ -12,8 +12,8 @@ use gantry_model::opcodes::{OpCommon, OpRequest, Precondition};
 ///
 /// # Errors
 /// `UnknownEntity` if an object does not exist, `ResourceNotUnique` if it has another UUID,
-/// `ChangedMeanwhile` if it has another version or disk, `WrongState` if the primary node is
-/// back in service, and `Forbidden` if the instance has left the user's scope.
+/// `ChangedMeanwhile` if it has another version or disk or the bin is off, `WrongState` if the
+/// primary node is back in service, and `Forbidden` if the instance has left the user's scope.
 pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<(), Fault> {
     common.expected.iter().try_for_each(|expected| match expected {
         Precondition::Instance { name, uuid } => {
@@ -48,6 +48,13 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
             let uuid = state.group_of(state.find_instance(instance.as_str())?.primary);
             let actual = uuid.and_then(|uuid| state.groups.get(&uuid));
             check_in_scope(instance, actual.is_some_and(|actual| actual.name.as_str() == group))
+        }
+        Precondition::HasBin => {
+            if state.cluster.as_ref().is_some_and(|one| one.settings.bin.takes(Some(true))) {
+                return Ok(());
+            }
+            let text = "the bin has been turned off since the plan, so the data would be lost";
+            Err(Fault::new(FaultCode::ChangedMeanwhile, text))
         }
         // `check_membership` needs the opcode too.
         Precondition::Member { .. } => Ok(()),

@@ -2,7 +2,7 @@
 
 use super::declare::opcode;
 use super::{
-    DeviceAction, DeviceChange, DeviceRef, DiskValues, InstanceRemove, InstanceSetParams,
+    DeviceAction, DeviceChange, DeviceRef, DiskValues, InstanceRemove, InstanceSetParams, OpCode,
     OpRequest, Precondition,
 };
 use crate::config::bin::{BinContent, BinEntry};
@@ -28,6 +28,27 @@ opcode! {
         disk_uuid: String,
         /// Forget it even if its data cannot be removed.
         ignore_failures: bool,
+    }
+}
+
+impl OpCode {
+    /// Whether it is a deletion that asks for the bin. In a cluster without one, it is final.
+    #[must_use]
+    pub fn asks_for_bin(&self) -> bool {
+        match self {
+            Self::InstanceRemove(op) => op.use_bin == Some(true),
+            Self::InstanceSetParams(op) => op.use_bin == Some(true),
+            _ => false,
+        }
+    }
+}
+
+impl OpRequest {
+    /// Makes a deletion that asks for the bin fail if the bin has been turned off by then.
+    pub fn require_bin(&mut self) {
+        if self.op.asks_for_bin() {
+            self.common.expected.push(Precondition::HasBin);
+        }
     }
 }
 

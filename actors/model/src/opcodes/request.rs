@@ -78,6 +78,8 @@ pub enum Precondition {
     Instance { name: InstanceName, uuid: InstanceUuid },
     /// The node with this name has this UUID.
     Node { name: NodeName, uuid: NodeUuid },
+    /// The cluster has a bin. The user has been told that what this opcode deletes goes there.
+    HasBin,
 }
 
 /// The parameters that all opcodes have.
@@ -171,6 +173,7 @@ impl OpRequest {
                 | Precondition::Disk { .. }
                 | Precondition::Tagged { .. }
                 | Precondition::Member { .. }
+                | Precondition::HasBin
                 | Precondition::InGroup { .. } => continue,
                 Precondition::Node { name, uuid } => {
                     (find_field_with_name(&refs.nodes, name), json!(uuid))

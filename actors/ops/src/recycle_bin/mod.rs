@@ -57,11 +57,8 @@ fn pending_opcodes(state: &ClusterState) -> impl Iterator<Item = (JobId, &OpCode
 
 /// Refuses to turn the bin off while a deletion waits whose plan has promised the bin.
 pub(crate) fn check_not_needed(state: &ClusterState) -> Result<(), Fault> {
-    let job = pending_opcodes(state).find_map(|(id, op)| match op {
-        OpCode::InstanceRemove(op) if op.use_bin == Some(true) => Some(format!("job {id}")),
-        OpCode::InstanceSetParams(op) if op.use_bin == Some(true) => Some(format!("job {id}")),
-        _ => None,
-    });
+    let job = pending_opcodes(state).find(|(_, op)| op.asks_for_bin());
+    let job = job.map(|(id, _)| format!("job {id}"));
     let mut running = state.workflows.values().filter(|record| !record.status.is_final());
     let workflow = running.find(|record| matches!(*record.spec, WorkflowSpec::Apply(_)));
     match job.or(workflow.map(|record| format!("workflow {}", record.id))) {

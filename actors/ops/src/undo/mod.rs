@@ -147,6 +147,7 @@ pub fn plan(state: &ClusterState, job: &JobRecord, edits: &[Edit]) -> Result<New
     }
     steps.sort_by_key(|(rank, _)| *rank);
     let mut changes = Vec::from_iter(steps.into_iter().flat_map(|(_, ops)| ops));
+    changes.iter_mut().for_each(OpRequest::require_bin);
     let nothing = || refusal(job, "it has changed nothing in the configuration");
     let first = changes.first_mut().ok_or_else(nothing)?;
     first.common.expected.extend(expected.into_iter().map(Precondition::Unchanged));

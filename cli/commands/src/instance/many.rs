@@ -50,10 +50,11 @@ pub(super) async fn confirm_all(
 pub(super) async fn submit_all(
     ctx: &mut Context<'_>,
     selected: &SelectedInstances,
-    ops: Vec<OpCode>,
+    ops: Vec<impl Into<OpRequest>>,
     job: JobArgs,
 ) -> Result<(), CommandError> {
-    let direction = match ops.first().filter(|_| job.takes_effect()) {
+    let ops: Vec<OpRequest> = ops.into_iter().map(Into::into).collect();
+    let direction = match ops.first().map(|first| &first.op).filter(|_| job.takes_effect()) {
         Some(OpCode::InstanceStartup(_)) => Some(OrderDirection::Start),
         Some(OpCode::InstanceShutdown(_)) => Some(OrderDirection::Stop),
         _ => None,

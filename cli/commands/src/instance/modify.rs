@@ -238,15 +238,17 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let op = opcode(instance_name?)?;
     ctx.record_typed_names(Resource::Instance, std::slice::from_ref(&name));
     let removes_disk = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
-    if removes_disk && !op.force && job.takes_effect() && asks_more_than_ganeti(ctx) {
-        let question = if recycle_bin::keeps_data(ctx, op.use_bin).await? {
+    let (force, use_bin) = (op.force, op.use_bin);
+    let mut request = ctx.request(op, &job.op_options());
+    if removes_disk && !force && job.takes_effect() && asks_more_than_ganeti(ctx) {
+        let question = if recycle_bin::keeps_data(ctx, use_bin).await? {
+            request.require_bin();
             format!("This puts a disk of instance {name} into the bin. Continue?")
         } else {
             format!("This deletes a disk of instance {name} with all its data. Continue?")
         };
         confirm_or_abort(ctx, &question, "Delete the disk").await?;
     }
-    let request = ctx.request(op, &job.op_options());
     run_modify(ctx, &format!("instance {name}"), request, job.submit).await
 }
 

@@ -99,18 +99,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
             return Err(declined.hint("use --force to skip the question"));
         }
     }
-    let op = |target: &super::selection::Target| {
-        InstanceReinstall {
-            instance_name: target.name.clone(),
-            os_type: args.os_type.clone(),
-            force_variant: args.force_variant,
-            wipe_all_disks: args.wipe_all_disks,
-            osparams: osparams.clone(),
-            osparams_private: osparams_private.clone(),
-            osparams_secret: osparams_secret.clone().into(),
-        }
-        .into()
+    let op = |target: &super::selection::Target| InstanceReinstall {
+        instance_name: target.name.clone(),
+        os_type: args.os_type.clone(),
+        force_variant: args.force_variant,
+        wipe_all_disks: args.wipe_all_disks,
+        osparams: osparams.clone(),
+        osparams_private: osparams_private.clone(),
+        osparams_secret: osparams_secret.clone().into(),
     };
-    let ops = selected.targets.iter().map(op).collect();
+    let ops: Vec<InstanceReinstall> = selected.targets.iter().map(op).collect();
     submit_all(ctx, &selected, ops, args.job).await
 }

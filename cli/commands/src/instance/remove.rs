@@ -64,8 +64,10 @@ impl Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let mut resolved = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = resolved.pop().unwrap_or_else(|| args.instance_name.clone());
+    let mut request = ctx.request(args.to_opcode(ctx, name.clone()), &args.job.op_options());
     if !args.force && args.job.takes_effect() {
         let question = if recycle_bin::keeps_data(ctx, args.use_bin(ctx)).await? {
+            request.require_bin();
             format!("This will stop instance {name} and put it into the bin.\nContinue?")
         } else {
             format!(
@@ -77,7 +79,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             return Err(declined.hint("use --force to skip the question"));
         }
     }
-    let request = ctx.request(args.to_opcode(ctx, name), &args.job.op_options());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())
 }

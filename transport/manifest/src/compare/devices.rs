@@ -132,9 +132,7 @@ impl Devices<'_> {
             if self.removes(disk.stable_id().0, &format!("{} ({})", label_of(disk), disk.size)) {
                 self.op.disks.push(removal(disk.uuid.0));
                 self.op.use_bin = Some(true);
-                let has_bin = self.cluster.configuration.cluster.settings.bin.takes(Some(true));
-                let effect = if has_bin { "it goes to the bin" } else { "all its data is lost" };
-                self.findings.details.push(effect.to_owned());
+                self.findings.details.push(self.cluster.describe_deletion());
             }
         }
         Ok(())

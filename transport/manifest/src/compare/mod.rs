@@ -185,6 +185,15 @@ impl<'a> Cluster<'a> {
         Self { configuration, instances, defaults }
     }
 
+    fn has_bin(&self) -> bool {
+        self.configuration.cluster.settings.bin.takes(Some(true))
+    }
+
+    /// What a plan says about the data of a deleted instance or disk.
+    fn describe_deletion(&self) -> String {
+        if self.has_bin() { "it goes to the bin" } else { "all its data is lost" }.to_owned()
+    }
+
     fn expect(&self, object: ObjectRef) -> Expectation {
         let version = match &object {
             ObjectRef::Instance(name) => (self.instances.get(name.as_str()))
@@ -307,7 +316,13 @@ impl Walk<'_> {
 
 impl Comparison {
     fn add(&mut self, cluster: &Cluster<'_>, findings: Findings, pointer: String) {
-        let Findings { object, action, details, work, notes, has_leftovers } = findings;
+        let Findings { object, action, details, mut work, notes, has_leftovers } = findings;
+        if cluster.has_bin() {
+            for (_, work) in &mut work {
+                let Work::Job(ops) = work else { continue };
+                ops.iter_mut().for_each(OpRequest::require_bin);
+            }
+        }
         self.notes.extend(notes);
         self.has_leftovers |= has_leftovers;
         if !work.is_empty() {

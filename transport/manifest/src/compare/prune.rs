@@ -53,10 +53,7 @@ fn deletion(
     Some(match object.clone() {
         ObjectRef::Instance(name) => {
             let uuid = cluster.instances.get(name.as_str())?.uuid;
-            let has_bin = cluster.configuration.cluster.settings.bin.takes(Some(true));
-            details.push(
-                if has_bin { "it goes to the bin" } else { "all its data is lost" }.to_owned(),
-            );
+            details.push(cluster.describe_deletion());
             let mut op = OpRequest::from(requests::instances::delete(name.clone(), true));
             op.common.expected.push(Precondition::Instance { name, uuid });
             (ApplyStage::DeletedInstances, Work::Job(vec![op]))

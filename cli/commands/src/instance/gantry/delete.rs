@@ -4,6 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::spelling::abbreviations;
 use gantry_model::names::InstanceName;
+use gantry_model::opcodes::OpRequest;
 
 use crate::instance::many::{confirm_all, submit_all};
 use crate::instance::remove;
@@ -39,18 +40,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if others.is_empty() {
         return remove::run(ctx, first).await;
     }
+    let ops = selected.targets.iter().map(|target| first.to_opcode(ctx, target.name.clone()));
+    let mut ops: Vec<OpRequest> = ops.map(Into::into).collect();
     if !first.force && first.job.takes_effect() {
         let keeps_data = crate::recycle_bin::keeps_data(ctx, first.use_bin(ctx)).await?;
         let effect = if keeps_data {
+            ops.iter_mut().for_each(OpRequest::require_bin);
             "They will go to the bin.\n"
         } else {
             "All data on their disks will be lost.\n"
         };
         confirm_all(ctx, "deletion", &selected, effect).await?;
     }
-    let ops =
-        selected.targets.iter().map(|target| first.to_opcode(ctx, target.name.clone()).into());
-    let ops = ops.collect();
     submit_all(ctx, &selected, ops, first.job).await
 }
 
