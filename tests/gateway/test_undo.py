@@ -183,6 +183,12 @@ class Bin(UndoTestCase):
                 self.assertIn("the bin has been turned off", answer)
                 self.assertEqual(self.read_disk("told"), "told")
 
+    def test_an_instance_that_looks_like_the_copy_of_a_drill_goes_to_the_bin(self):
+        self.create("restore-drill.db", start=False, tags=["gantry:drill"])
+        file = self.disk_file("restore-drill.db")
+        self.api.run_job("DELETE /3/instances/restore-drill.db")
+        self.assertTrue(file.exists())
+
     def test_a_restoration_must_fit_into_the_quota(self):
         self.api.add_project("tight", quota={"vcpus": 1})
         self.create("first", project="tight")

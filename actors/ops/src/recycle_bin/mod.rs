@@ -5,7 +5,6 @@ mod undelete;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::bin::{Deleted, Deletion, name_in_bin};
-use gantry_model::config::drills::is_drill_copy;
 use gantry_model::config::{AdminState, Disk, DiskDamage, Instance, Nic};
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -26,8 +25,8 @@ pub(crate) fn plan_deletion(
     use_bin: Option<bool>,
 ) -> Option<Deletion> {
     let settings = state.cluster.as_ref()?.settings.bin;
-    let has_own_data = instance.forthcoming.is_none() && !is_drill_copy(instance);
-    (settings.takes(use_bin) && has_own_data && instance.deleted.is_none())
+    let has_data = instance.forthcoming.is_none();
+    (settings.takes(use_bin) && has_data && instance.deleted.is_none())
         .then(|| settings.deletion(facts.now, instance.settings.project.clone()))
 }
 
