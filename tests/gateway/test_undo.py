@@ -189,6 +189,25 @@ class Bin(UndoTestCase):
         self.api.run_job("DELETE /3/instances/restore-drill.db")
         self.assertTrue(file.exists())
 
+    def start_after_restoration(self, name, change):
+        """Calls `change` while the start that follows a member's restoration waits, and returns the status of that job."""
+        self.create(name, project="shop")
+        self.api.run_job(f"DELETE /3/instances/{name}", user="ann")
+        with self.api.paused_jobs(["opcode", ["=", "OP_ID", "OP_INSTANCE_STARTUP"]]):
+            [start] = self.api.run_job(f"POST {self.entry(name)}/restore", user="ann")["follow_ups"]
+            change()
+        return self.api.wait_for_job(start)["status"]
+
+    def test_a_restoration_does_not_start_another_instance_of_that_name(self):
+        def replace():
+            self.api.run_job("DELETE /3/instances/swapped")
+            self.create("swapped", project="shop", start=False)
+        self.assertEqual(self.start_after_restoration("swapped", replace), "error")
+
+    def test_a_restoration_does_not_start_an_instance_that_has_left_the_project(self):
+        hand_over = lambda: self.api.run_job("PATCH /3/instances/given", {"project": "other"})
+        self.assertEqual(self.start_after_restoration("given", hand_over), "error")
+
     def test_a_restoration_must_fit_into_the_quota(self):
         self.api.add_project("tight", quota={"vcpus": 1})
         self.create("first", project="tight")

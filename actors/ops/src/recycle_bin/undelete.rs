@@ -9,7 +9,9 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{InstanceStartup, InstanceUndelete, NewJob, SubmittedJobs};
+use gantry_model::opcodes::{
+    InstanceStartup, InstanceUndelete, NewJob, OpRequest, Precondition, SubmittedJobs,
+};
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
 
@@ -85,8 +87,10 @@ impl LogicalUnit for InstanceUndelete {
         }
         restore_forwards(state, deleted, &mut plan);
         if self.start {
-            let start = NewJob { ops: vec![InstanceStartup::new(name.clone()).into()] };
-            plan.deltas.push(ConfigDelta::JobsSubmit(vec![start]));
+            let mut start = OpRequest::from(InstanceStartup::new(name.clone()));
+            let same = Precondition::Instance { name: name.clone(), uuid: instance.uuid };
+            start.common.expected.push(same);
+            plan.deltas.push(ConfigDelta::JobsSubmit(vec![NewJob { ops: vec![start] }]));
         }
         Ok(plan)
     }

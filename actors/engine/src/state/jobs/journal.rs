@@ -6,7 +6,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::steps::{STEPS_MAX, Step, StepAction, StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, LogLine, OpRecord};
-use gantry_model::opcodes::{JobStatus, SubmittedJob, SubmittedJobs};
+use gantry_model::opcodes::{JobStatus, Precondition, SubmittedJob, SubmittedJobs};
 use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
@@ -188,7 +188,7 @@ impl ClusterState {
     }
 
     /// Makes the jobs from `first` on follow-ups of an opcode. They become its result and inherit
-    /// its priority, debug level, comment, origin and reason trail.
+    /// its priority, debug level, comment, origin and reason trail, and the limits of a member.
     fn link_follow_ups(
         &mut self,
         entry: &JobEntry,
@@ -204,7 +204,8 @@ impl ClusterState {
             parent = Some(op.input.common.clone());
             Ok(())
         })?;
-        let parent = parent.unwrap_or_default();
+        let mut parent = parent.unwrap_or_default();
+        parent.expected.retain(|expected| matches!(expected, Precondition::Member { .. }));
         for id in ids {
             self.change_job(id, |job| {
                 for common in job.ops.iter_mut().map(|op| &mut op.input.common) {
@@ -213,6 +214,7 @@ impl ClusterState {
                     common.comment.clone_from(&parent.comment);
                     common.origin.clone_from(&parent.origin);
                     common.reason.clone_from(&parent.reason);
+                    common.expected.extend_from_slice(&parent.expected);
                 }
             });
         }
