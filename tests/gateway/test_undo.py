@@ -208,6 +208,16 @@ class Bin(UndoTestCase):
         hand_over = lambda: self.api.run_job("PATCH /3/instances/given", {"project": "other"})
         self.assertEqual(self.start_after_restoration("given", hand_over), "error")
 
+    def test_only_a_request_for_its_address_names_an_entry(self):
+        self.create("secret", project="other")
+        self.gantry("cluster", "modify", "--enabled-hypervisors", "fake,kvm")
+        self.create("probe", project="shop", start=False, hypervisor="kvm")
+        mac = self.api.items("/3/instances/secret/interfaces")[0]["mac"]
+        self.api.run_job("DELETE /3/instances/secret")
+        guess = self.api.call("PATCH /3/instances/probe?plan=true", {"hypervisor_parameters": {"boot_order": mac}}, user="ann")
+        self.assertEqual((guess.status, "secret" in guess.text), (400, False))
+        self.assertIn("secret is in the bin", self.api.call("PATCH /3/instances/probe/interfaces/0?plan=true", {"mac": mac}).text)
+
     def test_a_restoration_must_fit_into_the_quota(self):
         self.api.add_project("tight", quota={"vcpus": 1})
         self.create("first", project="tight")

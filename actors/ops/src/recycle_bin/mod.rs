@@ -10,7 +10,7 @@ use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::OpCode;
+use gantry_model::opcodes::{NicRequest, OpCode};
 use gantry_model::rpc::facts::Facts;
 use gantry_model::workflows::WorkflowSpec;
 
@@ -175,9 +175,12 @@ pub(crate) fn explain(mut fault: Fault, op: &OpCode, state: &ClusterState) -> Fa
         return fault;
     }
     let text = fault.one_line();
+    // A refusal may repeat any text of the request, and must not answer a member's guesses.
+    let macs = requested_macs(op);
     let is_named = |instance: &&Instance| {
+        let mut reserved = instance.reserved_nics().map(|nic| nic.mac.to_string());
         text.contains(instance.name.as_str())
-            || instance.reserved_nics().any(|nic| text.contains(&nic.mac.to_string()))
+            || reserved.any(|mac| macs.contains(&mac) && text.contains(&mac))
     };
     let lacks_space = fault.code == FaultCode::InsufficientResources
         && ["space", "FailDisk"].iter().any(|word| text.contains(word));
@@ -191,4 +194,14 @@ pub(crate) fn explain(mut fault: Fault, op: &OpCode, state: &ClusterState) -> Fa
         fault.message.push_str("; the bin holds data, see `gantry bin list`");
     }
     fault
+}
+
+/// The MAC addresses that an opcode gives to interfaces, in lower case. Members cannot choose any.
+fn requested_macs(op: &OpCode) -> Vec<String> {
+    let nics: Vec<&NicRequest> = match op {
+        OpCode::InstanceCreate(op) => op.nics.iter().collect(),
+        OpCode::InstanceSetParams(op) => op.nics.iter().map(|change| &change.values).collect(),
+        _ => Vec::new(),
+    };
+    nics.into_iter().filter_map(NicRequest::requested_mac).map(str::to_lowercase).collect()
 }
