@@ -218,6 +218,14 @@ class Bin(UndoTestCase):
         self.assertEqual((guess.status, "secret" in guess.text), (400, False))
         self.assertIn("secret is in the bin", self.api.call("PATCH /3/instances/probe/interfaces/0?plan=true", {"mac": mac}).text)
 
+    def test_another_project_cannot_prevent_a_restoration(self):
+        self.create("wanted", project="shop", start=False)
+        self.api.run_job("DELETE /3/instances/wanted", user="ann")
+        same = {"name": "wanted", "project": "other", "memory_mib": 32, "os": "image:base", "disks": [{"size_mib": 4}], "start": False}
+        self.assert_problem(409, "not available", "POST /3/instances", same, user="bob")
+        self.api.run_job("POST /3/instances", same | {"name": "wanted.too"}, user="bob")
+        self.api.run_job(f"POST {self.entry('wanted')}/restore", user="ann")
+
     def test_a_restoration_must_fit_into_the_quota(self):
         self.api.add_project("tight", quota={"vcpus": 1})
         self.create("first", project="tight")

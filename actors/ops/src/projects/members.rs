@@ -108,7 +108,7 @@ impl Rules<'_> {
                 if networks.any(|network| !self.project.networks.contains(&network.name)) {
                     return Err(forbidden("it has a network that its project may not use"));
                 }
-                self.check_new_name(&deleted.name)
+                self.check_not_reserved(&deleted.name)
             }
             OpCode::InstanceStartup(op) => {
                 check_names(op.hvparams.names(), &["cdrom_boot_once"])?;
@@ -258,12 +258,25 @@ impl Rules<'_> {
         check_same(op, &allowed)
     }
 
-    /// Refuses a name that commands and background tasks could take for another object.
+    /// Refuses a name that commands could take for another instance. One that another project has
+    /// in the bin is taken too, because its members cannot restore it under a new name.
     fn check_new_name(&self, name: &InstanceName) -> Result<(), Fault> {
         let is_taken = match self.state.find_instance(name.as_str()) {
             Err(fault) => fault.code != FaultCode::UnknownEntity,
             Ok(_) => true,
         };
+        let is_in_other_bin = self.state.deleted_instances().into_iter().any(|instance| {
+            instance.deleted.as_ref().is_some_and(|deleted| deleted.name == *name)
+                && instance.settings.project.as_ref() != Some(self.name)
+        });
+        if is_taken || is_in_other_bin {
+            return Err(name_not_available(name));
+        }
+        self.check_not_reserved(name)
+    }
+
+    /// Refuses a name that commands and background tasks could take for another kind of object.
+    fn check_not_reserved(&self, name: &InstanceName) -> Result<(), Fault> {
         let after_first_label =
             name.as_str().split_once('.').and_then(|(_, rest)| rest.parse().ok());
         let is_for_drill =
@@ -275,9 +288,8 @@ impl Rules<'_> {
             host.strip_prefix(name.as_str())
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         });
-        if is_taken || is_for_drill || is_host || name.as_str().parse::<uuid::Uuid>().is_ok() {
-            let text = format!("the name {name} is not available; choose another one");
-            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        if is_for_drill || is_host || name.as_str().parse::<uuid::Uuid>().is_ok() {
+            return Err(name_not_available(name));
         }
         Ok(())
     }
@@ -484,6 +496,11 @@ fn check_same<T: PartialEq + Serialize>(requested: &T, allowed: &T) -> Result<()
         sides.iter().filter_map(|side| side.as_object()).flat_map(|fields| fields.keys());
     let field = fields.find(|field| sides[0][field] != sides[1][field]);
     Err(forbidden(format!("members cannot set {}", field.map_or("secrets", String::as_str))))
+}
+
+fn name_not_available(name: &InstanceName) -> Fault {
+    let text = format!("the name {name} is not available; choose another one");
+    Fault::new(FaultCode::AlreadyExists, text)
 }
 
 fn forbidden(text: impl Into<String>) -> Fault {
