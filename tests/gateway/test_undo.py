@@ -311,6 +311,11 @@ class Undo(UndoTestCase):
         self.confirm_after(lambda: self.api.run_job("PATCH /3/instances/asked", {"vcpus": 3}), "undo", job["id"])
         self.assert_fields(self.read("/3/instances/asked"), vcpus=3)
 
+    def test_the_restoration_of_a_running_instance_is_undone(self):
+        self.create("back")
+        self.undo(self.undo(self.api.run_job("DELETE /3/instances/back")))
+        self.assertIn("back", self.api.column("/3/bin", "instance"))
+
     def test_an_archived_job_is_undone(self):
         self.create("past", start=False)
         job = self.api.run_job("PATCH /3/instances/past", {"notes": "x"})

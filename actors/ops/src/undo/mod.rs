@@ -175,6 +175,10 @@ fn find_effect<'a>(
     let has_lost_nics =
         job.ops.iter().any(|op| matches!(op.input.op, OpCode::InstanceSetParams(_)));
     fields.retain(|field| is_about_forwards || has_lost_nics || !field.is_in("forwards"));
+    // A restored instance is started by another job, and can return to the bin in either state.
+    if fields.iter().any(|field| field.is_in("deleted")) {
+        fields.retain(|field| !field.is_in("admin_state"));
+    }
     let Some(object) = after.or(before).filter(|_| !fields.is_empty()) else { return Ok(None) };
     let name = object.describe();
     for later in edits.iter().filter(|edit| !is_own(edit)) {
