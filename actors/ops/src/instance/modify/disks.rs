@@ -288,7 +288,10 @@ fn attach(
     if !nodes.is_empty() && (!nodes.contains(&old.primary) || has_other_secondary) {
         let names =
             format_names(nodes.iter().map(|node| state.name_of_node(*node))).unwrap_or_default();
-        let text = format!("the disk is on {names}, so only an instance there can attach it");
+        let text = format!(
+            "the disk is on {names}, so only an instance there can attach it; move the instance \
+             there first"
+        );
         return Err(wrong_state(text));
     }
     let index = u32::try_from(list_index).unwrap_or(u32::MAX);
@@ -398,8 +401,10 @@ fn update_template(cluster: &Cluster, plan: &mut Plan) -> Result<(), Fault> {
     let template = plan.new.disks.first().map_or(DiskTemplate::Diskless, Disk::template);
     if let Some(other) = plan.new.disks.iter().map(Disk::template).find(|other| *other != template)
     {
-        let text =
-            format!("an instance cannot have disks of two templates: {template} and {other}");
+        let text = format!(
+            "an instance cannot have disks of two templates: {template} and {other}; convert the \
+             instance first"
+        );
         return Err(wrong_input(text));
     }
     plan.new.secondary = plan.new.secondary.filter(|_| template.is_mirrored());
