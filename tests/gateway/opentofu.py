@@ -116,6 +116,16 @@ class Provider(TofuTestCase):
         self.assertEqual(self.read_disk("disks"), "kept")
         self.plan()
 
+    def test_a_saved_plan_does_not_delete_a_disk_that_it_has_not_shown(self):
+        disks = [{"size_mib": 4, "name": name} for name in ["root", "logs"]]
+        self.apply(instance={"a": instance("saved", start=False, disks=disks)})
+        self.configure(instance={"a": instance("saved", start=False, disks=disks[:1])})
+        self.tofu("plan", "-out", "saved")
+        self.api.run_job("DELETE /3/instances/saved/disks/1")
+        self.api.run_job("POST /3/instances/saved/disks", {"size_mib": 4, "name": "precious"})
+        self.assertIn("plan again", self.tofu("apply", "saved", code=1))
+        self.assertEqual(self.api.column("/3/instances/saved/disks", "name"), ["root", "precious"])
+
     def test_what_only_a_new_instance_could_get_is_refused(self):
         self.apply(instance={"a": instance("fixed")})
         for fields, reason in [({"os": "noop"}, "cannot change"), ({"disks": [{"size_mib": 2}]}, "cannot shrink"), ({"name": "moved"}, "rename it")]:

@@ -106,6 +106,15 @@ fn retain(list: &mut Value, keeps: impl Fn(&Value) -> bool) {
     }
 }
 
+/// What tells the disks or interfaces of `list` apart, in a fixed order. The state has no UUIDs.
+fn identify_devices(list: &Value) -> Vec<[String; 3]> {
+    let devices = list.as_array().into_iter().flatten();
+    let identify = |device: &Value| ["name", "size_mib", "mac"].map(|key| device[key].to_string());
+    let mut identities: Vec<_> = devices.map(identify).collect();
+    identities.sort();
+    identities
+}
+
 struct Instance;
 
 #[async_trait]
@@ -168,13 +177,15 @@ impl Kind for Instance {
         };
         let mut counts = count_devices(&wanted).into_iter().zip(count_devices(prior));
         let prunes = counts.any(|(wanted, prior)| wanted.is_some() && wanted < prior);
-        if prunes {
-            let current =
-                self.to_attributes(api, api.get(&["instances", id]).await?, prior).await?;
-            let mut counts = count_devices(&current).into_iter().zip(count_devices(prior));
-            if counts.any(|(current, prior)| prior.is_some() && current != prior) {
-                return Err(Error::other("its devices have changed since the plan; plan again"));
-            }
+        // The request would delete or take over a device that the saved plan has not shown.
+        let current = self.to_attributes(api, api.get(&["instances", id]).await?, prior).await?;
+        let has_changed = |list: &str| {
+            wanted[list].is_array()
+                && prior[list].is_array()
+                && identify_devices(&current[list]) != identify_devices(&prior[list])
+        };
+        if has_changed("disks") || has_changed("interfaces") {
+            return Err(Error::other("its devices have changed since the plan; plan again"));
         }
         let request = Request::new(Method::PUT, &["instances", id]).with_body(wanted);
         Ok(Some(request.with_flag_if("prune", prunes)))
