@@ -139,6 +139,11 @@ class Apply(ApplyTestCase):
         self.addCleanup(self.api.run_job, "PATCH /3/cluster", {"bin_time_s": 3600})
         self.assertEqual(self.api.call(f"POST /3/apply?prune=true&digest={digest}", {"name": "promise"}).json["code"], "changed_meanwhile")
 
+    def test_a_name_that_is_taken_is_blamed_instead_of_that_of_a_disk(self):
+        self.api.create("taken", start=False)
+        manifest = {"name": "blame", "instances": [instance("taken", project="shop", disks=[{"size_mib": 4, "name": "root"}])]}
+        self.assertIn("/instances/0/name", self.api.call("POST /3/apply", manifest, token=self.token).text)
+
     def test_a_waiting_change_is_refused_if_its_object_has_changed(self):
         self.apply({"instances": [instance("late")]})
         with self.api.paused_jobs(["opcode", ["=", "OP_ID", "OP_INSTANCE_SET_PARAMS"]]):

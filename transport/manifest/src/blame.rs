@@ -50,6 +50,8 @@ fn score(text: &str, pointer: &str, value: &Value) -> u8 {
     match pointer {
         _ if is_other_device(text, pointer) => 0,
         _ if has_synonym => 5,
+        // More than the names of its disks and interfaces get for the word alone.
+        "/name" if has_key && has_value => 3,
         // Most errors name the object, its project or its node in passing.
         "/name" | "/project" | "/node" => u8::from(has_key && has_value),
         _ => 2 * (u8::from(has_key) + u8::from(has_value)),
