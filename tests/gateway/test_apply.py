@@ -69,6 +69,11 @@ class Apply(ApplyTestCase):
         self.apply(site)
         self.assert_fields(self.api.get("/3/instances/drift"), vcpus=1, tags=["a"], notes="not described")
 
+    def test_a_guest_gets_more_disks_and_is_started_by_one_file(self):
+        self.apply({"instances": [instance("wakes", start=False)]})
+        self.apply({"instances": [instance("wakes", start=True, disks=[{"size_mib": 8}, {"size_mib": 4}])]})
+        self.assert_fields(self.api.get("/3/instances/wakes"), status="running")
+
     def test_the_plan_says_what_needs_a_restart(self):
         self.apply({"instances": [instance("busy")]})
         self.assertIn("~ change instance busy (needs a restart)", self.apply({"instances": [instance("busy", vcpus=2)]}, "--plan"))

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::config::AdminState;
+use gantry_model::config::{AdminState, NicMode};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
@@ -151,7 +151,8 @@ impl Planner<'_> {
         let queries = self.compute(op, state, ask).await?;
         let (stubbed, queries) = stub_side_effects(queries);
         check_queries(&queries, &self.current, self.may_submit)?;
-        let mut facts = self.answers.gather(&self.context, queries).await;
+        let adapt = |query: &FactQuery| without_planned_devices(query, &self.current, state);
+        let mut facts = self.answers.gather(&self.context, queries, adapt).await;
         facts.answers.extend(stubbed);
         forget_stopped_guests(&mut facts, &self.current, state);
         for _ in 0..gantry_ops::more_rounds(op) {
@@ -163,7 +164,7 @@ impl Planner<'_> {
             let mut from_client = more.clone();
             from_client.retain(|(_, query)| !is_about_running_guest(query, &facts));
             check_queries(&from_client, &self.current, self.may_submit)?;
-            facts.answers.extend(self.answers.gather(&self.context, more).await.answers);
+            facts.answers.extend(self.answers.gather(&self.context, more, adapt).await.answers);
         }
         Ok(facts)
     }
@@ -179,6 +180,28 @@ impl Planner<'_> {
         let state = Arc::clone(state);
         self.permit.compute(&self.context, "plan", self.deadline, move || ask(&op, &state)).await?
     }
+}
+
+/// Leaves out the devices of a guest that need an earlier opcode of the plan. The node would miss
+/// a new or grown disk, and the bridge of a new private network.
+fn without_planned_devices(
+    query: &FactQuery,
+    current: &ClusterState,
+    projected: &ClusterState,
+) -> FactQuery {
+    let FactQuery::CanRun(spec) = query else { return query.clone() };
+    let mut spec = spec.clone();
+    let instance = spec.instance;
+    let find_disk = |state: &ClusterState, uuid| {
+        let disk = state.instances.get(&instance)?.disks.iter().find(|disk| disk.uuid == uuid)?;
+        Some((disk.size, disk.location.clone()))
+    };
+    spec.disks.retain(|disk| find_disk(current, disk.uuid) == find_disk(projected, disk.uuid));
+    spec.nics.retain(|nic| {
+        nic.nicparams.mode != Some(NicMode::Private)
+            || nic.network.is_none_or(|network| current.networks.contains_key(&network))
+    });
+    FactQuery::CanRun(spec)
 }
 
 /// Nodes report the guests that run now, also those that an earlier opcode of the plan would stop.

@@ -17,18 +17,23 @@ use crate::job::gather_facts;
 pub(super) struct Answers(RefCell<HashMap<(NodeUuid, FactQuery), Fact>>);
 
 impl Answers {
-    /// Like [`gather_facts`], but sends only the queries that are new.
-    pub(super) async fn gather(&self, context: &MasterContext, mut queries: Queries) -> Facts {
-        let mut new = queries.clone();
+    /// Like [`gather_facts`], but sends only the queries that are new, each as `adapt` returns it.
+    pub(super) async fn gather(
+        &self,
+        context: &MasterContext,
+        mut queries: Queries,
+        adapt: impl Fn(&FactQuery) -> FactQuery,
+    ) -> Facts {
+        let mut new = Vec::from_iter(queries.iter().map(|(node, query)| (*node, adapt(query))));
         new.retain(|query| !self.0.borrow().contains_key(query));
         let Facts { now, seed, answers } = gather_facts(context.clone(), new).await;
         let mut known = self.0.borrow_mut();
         known.extend(answers.into_iter().map(|(node, query, fact)| ((node, query), fact)));
         // A job gets its answers in this order too.
         queries.sort_by_key(|(node, _)| *node);
-        let answers = queries.into_iter().filter_map(|key| {
-            let fact = known.get(&key)?.clone();
-            Some((key.0, key.1, fact))
+        let answers = queries.into_iter().filter_map(|(node, query)| {
+            let fact = known.get(&(node, adapt(&query)))?.clone();
+            Some((node, query, fact))
         });
         Facts { now, seed, answers: answers.collect() }
     }
