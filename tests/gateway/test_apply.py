@@ -74,6 +74,11 @@ class Apply(ApplyTestCase):
         self.apply({"instances": [instance("wakes", start=True, disks=[{"size_mib": 8}, {"size_mib": 4}])]})
         self.assert_fields(self.api.get("/3/instances/wakes"), status="running")
 
+    def test_memory_with_a_unit_is_no_difference(self):
+        sized = lambda text: {"instances": [{"name": "sized", "start": False, "backend_parameters": {"maxmem": text}}]}
+        self.apply(sized("1G"))
+        self.apply(sized("1024"), "--check")
+
     def test_the_plan_says_what_needs_a_restart(self):
         self.apply({"instances": [instance("busy")]})
         self.assertIn("~ change instance busy (needs a restart)", self.apply({"instances": [instance("busy", vcpus=2)]}, "--plan"))

@@ -8,6 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use super::set::{ParamSpec, ParameterSet};
 use super::value::{ANY_NUMBER, ParamError, ParamKind, ParamRef, ParamType};
+use crate::sizes::parse_size;
+
+/// Converts an amount of memory with a unit to MiB, and returns any other text as it is.
+fn without_unit(name: &str, text: &str) -> String {
+    let has_unit = matches!(name, "minmem" | "maxmem") && text.ends_with(char::is_alphabetic);
+    match parse_size(text) {
+        Ok(size) if has_unit => size.0.to_string(),
+        _ => text.to_owned(),
+    }
+}
 
 macro_rules! backend_parameters {
     ($(
@@ -54,13 +64,13 @@ macro_rules! backend_parameters {
         )* }
 
         impl BackendOverrides {
-            /// Sets one parameter from text.
+            /// Sets one parameter from text. An amount of memory can have a unit, as in `1G`.
             ///
             /// # Errors
             /// A [`ParamError`] if the parameter is unknown or the text is invalid.
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), ParamError> {
                 let (_, spec) = super::set::require_spec::<BackendParams>(name)?;
-                let value = spec.kind.parse(text).ok_or_else(|| ParamError::BadValue {
+                let value = spec.kind.parse(&without_unit(name, text)).ok_or_else(|| ParamError::BadValue {
                     name: spec.name,
                     value: text.to_owned(),
                     expected: spec.kind.expected(),
