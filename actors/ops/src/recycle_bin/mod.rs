@@ -187,9 +187,10 @@ pub(crate) fn explain(mut fault: Fault, op: &OpCode, state: &ClusterState) -> Fa
     let bin = state.bin();
     if let Some(instance) = state.deleted_instances().into_iter().find(is_named) {
         let (name, uuid) = (&instance.name, instance.uuid);
-        fault
-            .message
-            .push_str(&format!("; {name} is in the bin, and `gantry bin purge {uuid}` deletes it"));
+        fault.message.push_str(&format!(
+            "; {name} is in the bin; `gantry bin restore {uuid}` brings it back, and \
+             `gantry bin purge` deletes it"
+        ));
     } else if !bin.is_empty() && (lacks_space || matches!(op, OpCode::ClusterDestroy(_))) {
         fault.message.push_str("; the bin holds data, see `gantry bin list`");
     }

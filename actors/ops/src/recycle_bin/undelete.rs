@@ -54,8 +54,11 @@ impl LogicalUnit for InstanceUndelete {
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
         let (instance, deleted, name) = find(self, state)?;
         if state.instance_by_name(name).is_some() {
-            let text =
-                format!("there is another instance {name} now; give this one a new name with --as");
+            let text = format!(
+                "there is another instance {name} now; `gantry bin restore {} --as NAME` gives \
+                 this one a new name",
+                instance.uuid
+            );
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
         check_networks(state, instance, deleted)?;
