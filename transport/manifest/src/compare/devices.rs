@@ -120,9 +120,10 @@ impl Devices<'_> {
             let compared = match disk {
                 Some(disk) => self.compare_disk(new, disk),
                 None => add_disk(new.clone()).map(|change| {
-                    self.findings
-                        .details
-                        .push(format!("add a disk of {}", MiB(new.size_mib.into())));
+                    let label =
+                        new.name.as_ref().map_or("a disk".into(), |name| format!("disk {name}"));
+                    let size = MiB(new.size_mib.into());
+                    self.findings.details.push(format!("add {label} of {size}"));
                     self.op.disks.push(change);
                 }),
             };
