@@ -120,6 +120,7 @@ class Apply(ApplyTestCase):
         start = "name: errors\ninstances:\n  - name: fine\n    memory_mib: 32\n"
         for rest, message in [
             ("    cpus: 2\n", "site.yaml:5: instances[0].cpus: unknown field"),
+            ("  - vcpus: 2\n", "site.yaml:5: instances[1]: missing field `name`"),
             ("    vcpus: many\n", "site.yaml:5: instances[0].vcpus: "),
             ("    interfaces:\n      - network: missing\n", "site.yaml:6: instances[0].interfaces[0].network: "),
             ("  - name: fine\n", "site.yaml:5: instances[1]: instance fine is described twice"),

@@ -46,7 +46,14 @@ impl ManifestFile {
                 let before = list_fields(&text)
                     .into_iter()
                     .take_while(|field| (field.line, field.column) <= (line, column));
-                let pointer = before.last().map(|field| field.pointer).unwrap_or_default();
+                let mut pointer = before.last().map(|field| field.pointer).unwrap_or_default();
+                // The library points to the first key of a block that lacks a field.
+                if problem.starts_with("missing field")
+                    && let Some((parent, key)) = pointer.rsplit_once('/')
+                    && key.parse::<usize>().is_err()
+                {
+                    pointer = parent.to_owned();
+                }
                 Err(CommandError::failure(describe(&label, line, &InputError { pointer, problem })))
             }
         }
