@@ -136,6 +136,12 @@ class Apply(ApplyTestCase):
         self.assertIn("quota", self.apply({"instances": [instance(f"many{number}", project="other") for number in range(3)]}, code=1))
         self.assertEqual(self.api.items("/3/instances?project=other"), [])
 
+    def test_a_quota_below_the_usage_is_a_warning(self):
+        self.api.add_project("large")
+        self.api.create("big", project="large", vcpus=2, start=False)
+        plan = self.apply({"projects": [{"name": "large", "settings": {"quota": {"vcpus": 1}}}]}, "--plan")
+        self.assertIn("it has 2 CPU(s), more than its quota of 1", plan)
+
     def test_a_plan_is_refused_if_its_object_has_changed(self):
         self.apply({"instances": [instance("raced")]})
         manifest = {"name": "race", "instances": [instance("raced", notes="planned")]}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gantry_engine::query::ObservedState;
 use gantry_engine::state::ClusterState;
+use gantry_model::accounts::QuotaKind;
 use gantry_model::config::disks::StoragePool;
 use gantry_model::config::images::{ImageChange, ImageKind, file_name};
 use gantry_model::deltas::ConfigDelta;
@@ -12,7 +13,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::messages::{ApplyPlan, ChangePlan, PlanApply, QuotaEffect};
-use gantry_model::names::InstanceName;
+use gantry_model::names::{InstanceName, ProjectName};
 use gantry_model::objects::ObjectRef;
 use gantry_model::opcodes::{InstanceCreate, InstanceMultiAlloc, OpCode, OpRequest};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
@@ -133,6 +134,9 @@ impl Planner<'_> {
         match &change.work {
             Work::Accounts(changes) => {
                 project_accounts(Arc::make_mut(&mut next.state), changes, self.context.now())?;
+                if let ObjectRef::Project(name) = &change.object {
+                    plan.warnings.extend(list_exceeded_quotas(&next.state, name));
+                }
             }
             Work::Job(requests) => {
                 for request in requests {
@@ -235,6 +239,17 @@ fn instance_of(op: &OpCode) -> Option<&InstanceName> {
 fn disk_mib(state: &ClusterState, name: &InstanceName) -> u64 {
     let instance = state.instance_by_name(name);
     instance.map_or(0, |instance| instance.disk_sizes().map(|size| size.0).sum())
+}
+
+/// A quota can be set below what a project has. The project then cannot grow.
+fn list_exceeded_quotas(state: &ClusterState, name: &ProjectName) -> Vec<String> {
+    let usage = state.project_usage(name);
+    let limits = state.accounts.projects.get(name).into_iter().flat_map(|project| &project.quota);
+    let exceeded = limits.filter(|(kind, limit)| usage.get(**kind) > **limit);
+    let describe = |(kind, limit): (&QuotaKind, _)| {
+        format!("it has {} {}, more than its quota of {limit}", usage.get(*kind), kind.unit())
+    };
+    exceeded.map(describe).collect()
 }
 
 fn quota_effects(before: &ClusterState, after: &ClusterState) -> Vec<QuotaEffect> {
