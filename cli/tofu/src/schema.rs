@@ -85,8 +85,8 @@ impl Field {
         self.shape.nested().for_each(Self::make_output);
     }
 
-    /// Whether a configuration gives it as blocks. OpenTofu refuses the nested attributes of the
-    /// library, and the attributes of a plain object could not be left out.
+    /// Whether a configuration gives it as blocks. The attributes of a plain object could not be
+    /// left out.
     pub(crate) fn is_block(&self) -> bool {
         self.role != Role::Output && self.shape.fields().is_some()
     }
