@@ -79,6 +79,14 @@ class Apply(ApplyTestCase):
         self.apply(sized("1G"))
         self.apply(sized("1024"), "--check")
 
+    def test_a_disk_that_is_pruned_during_a_conversion_returns_as_the_plan_says(self):
+        site = lambda template, n_disks: {"instances": [instance("turned", start=False, disk_template=template, disks=[{"size_mib": 4}] * n_disks)]}
+        self.apply(site("sharedfile", 2))
+        self.assertIn("convert back to sharedfile first", self.apply(site("file", 1), "--prune", "--yes"))
+        self.apply(site("sharedfile", 1))
+        [entry] = [entry for entry in self.api.items("/3/bin") if entry["instance"] == "turned"]
+        self.api.run_job(f"POST /3/bin/{entry['uuid']}/restore")
+
     def test_the_plan_says_what_needs_a_restart(self):
         self.apply({"instances": [instance("busy")]})
         self.assertIn("~ change instance busy (needs a restart)", self.apply({"instances": [instance("busy", vcpus=2)]}, "--plan"))

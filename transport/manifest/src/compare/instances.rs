@@ -106,6 +106,12 @@ fn compare_existing(
     if let Some(template) = template.filter(|_| !instance.disks.is_empty())
         && findings.differs("disk_template", instance.disk_template, template)
     {
+        if device_ops.iter().any(|request| request.op.asks_for_bin()) && cluster.has_bin() {
+            let old = instance.disk_template;
+            findings
+                .details
+                .push(format!("to restore a deleted disk, convert back to {old} first"));
+        }
         patch.disk_template = Some(template.to_string());
         patch.secondary_node = wanted.secondary_node.clone().filter(|_| template.is_mirrored());
     }
