@@ -70,7 +70,8 @@ macro_rules! backend_parameters {
             /// A [`ParamError`] if the parameter is unknown or the text is invalid.
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), ParamError> {
                 let (_, spec) = super::set::require_spec::<BackendParams>(name)?;
-                let value = spec.kind.parse(&without_unit(name, text)).ok_or_else(|| ParamError::BadValue {
+                let parsed = spec.kind.parse(&without_unit(name, text));
+                let value = parsed.ok_or_else(|| ParamError::BadValue {
                     name: spec.name,
                     value: text.to_owned(),
                     expected: spec.kind.expected(),
