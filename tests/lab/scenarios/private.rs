@@ -72,13 +72,13 @@ fn list_traces(lab: &Sandbox, node: &str) -> String {
 #[ignore = "needs the lab"]
 fn one_file_creates_a_network_and_starts_a_guest_in_it() {
     let lab = cluster();
-    lab.run("seq 100000 >text.img; gantry image add --name text $PWD/text.img");
+    lab.run(r#"cp "$REPO/hv/guest/tiny.img" .; gantry image add --name tiny $PWD/tiny.img"#);
     lab.run(
         "GANTRY_DIALECT=gantry gantry apply --yes -f - <<'END'
 name: site
 networks: [{name: net2, is_private: true, subnet: 10.2.0.0/24}]
 instances:
-  - {name: web, node: b, os: 'image:text', disks: [{size_mib: 4}], interfaces: [{network: net2}]}
+  - {name: web, node: b, os: 'image:tiny', disks: [{size_mib: 4}], interfaces: [{network: net2}]}
 END",
     );
     lab.run("gantry instance list --no-headers -o status,nic.ip/0 web")
