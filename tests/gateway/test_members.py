@@ -98,7 +98,7 @@ class Members(ClusterTestCase):
         self.api.create_with_disk("heir", project="hidden", os="image:hidden-os", start=False)
         self.api.run_job("POST /3/instances/heir/backups")
         [backup] = self.api.column("/3/instances/heir/backups", "id")
-        self.api.run_job("DELETE /3/instances/heir")
+        self.api.run_job("DELETE /3/instances/heir?purge=true")
         self.run_job("POST /3/instances", NEW | {"name": "heir", "start": False})
         self.assertEqual(self.api.items("/3/instances/heir/backups", user="ann"), [])
         self.assert_refused("POST /3/instances/heir/restore", {"backup": backup}, 400, "/backup", user="ann")
@@ -155,7 +155,7 @@ class Members(ClusterTestCase):
         export("node1")
         self.api.run_job("PATCH /3/instances/exported", {"project": "hidden"})
         export("node1")
-        self.api.run_job("DELETE /3/instances/exported")
+        self.api.run_job("DELETE /3/instances/exported?purge=true")
         self.assert_command_fails("made in project hidden", "backup", "import", "-t", "sharedfile", "-n", "node2", "--project", "shop", "exported")
         self.run_job("POST /3/instances", NEW | {"name": "exported", "start": False})
         for node in ["node1", "node2"]:
