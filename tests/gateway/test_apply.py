@@ -54,6 +54,7 @@ class Apply(ApplyTestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
+        cls.gantry("cluster", "modify", "--ipolicy-vcpu-ratio", "100")
         cls.api.add_image("base")
         cls.api.add_network("lan", "10.1.0.0/24")
         for project in ["shop", "other"]:
