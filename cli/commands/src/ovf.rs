@@ -1,10 +1,10 @@
 //! The `gantry ovf` commands, also available as `ovfconverter`.
 
+pub(crate) use gantry_convert::OvfCommand;
+use gantry_convert::{ConvertError, Event};
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::search_paths::export_dir;
-pub(crate) use gantry_ovf::OvfCommand;
-use gantry_ovf::{Event, OvfError};
 use gantry_wire::ErrorChain;
 use serde_json::json;
 
@@ -12,7 +12,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<()
     let exports = export_dir(&ctx.state_dir());
     let (sender, mut events) = tokio::sync::mpsc::channel(16);
     let task = tokio::task::spawn_blocking(move || {
-        gantry_ovf::run(&command, &exports, &mut |event| drop(sender.blocking_send(event)))
+        gantry_convert::run(&command, &exports, &mut |event| drop(sender.blocking_send(event)))
     });
     let mut changes = Vec::new();
     while let Some(event) = events.recv().await {
@@ -30,7 +30,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<()
     let path = task.await.map_err(join_error)?.map_err(|error| {
         let text = ErrorChain(&error).to_string();
         match error {
-            OvfError::Usage { .. } => CommandError::argument(text),
+            ConvertError::Usage { .. } => CommandError::argument(text),
             _ => CommandError::new(CommandErrorKind::Failed, Failure::Message(text)),
         }
     })?;

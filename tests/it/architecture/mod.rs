@@ -97,7 +97,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "gantry-wire",
         ],
     ),
-    ("gantry-ovf", &["gantry-model", "gantry-host", "gantry-storage"]),
+    ("gantry-convert", &["gantry-model", "gantry-host", "gantry-storage"]),
     // A program that embeds a node must not compile the commands or the gateway.
     (
         "gantry-daemon",
@@ -175,7 +175,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "gantry-client",
             "gantry-framework",
             "gantry-htools",
-            "gantry-ovf",
+            "gantry-convert",
             "gantry-wire",
         ],
     ),

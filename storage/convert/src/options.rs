@@ -7,7 +7,7 @@ use gantry_model::tags::check_tags;
 use gantry_model::units::MiB;
 
 use crate::args::ImportArgs;
-use crate::error::OvfError;
+use crate::error::ConvertError;
 use crate::machine::{Disk, DiskError, Machine, NIC_FIELDS, NicError, check_nic, explicit_value};
 
 /// The reason why the value of an option is rejected.
@@ -42,8 +42,8 @@ enum OptionError {
     Disk(#[from] DiskError),
 }
 
-pub(crate) fn apply(args: &ImportArgs, machine: &mut Machine) -> Result<(), OvfError> {
-    let usage = |option| move |problem: OptionError| OvfError::usage(option, problem);
+pub(crate) fn apply(args: &ImportArgs, machine: &mut Machine) -> Result<(), ConvertError> {
+    let usage = |option| move |problem: OptionError| ConvertError::usage(option, problem);
     if let Some(os) = args.os_type.as_ref().filter(|os| **os != machine.os) {
         machine.os.clone_from(os);
         machine.os_params.clear();
@@ -58,7 +58,7 @@ pub(crate) fn apply(args: &ImportArgs, machine: &mut Machine) -> Result<(), OvfE
         apply_hypervisor(text, machine).map_err(usage("--hypervisor-parameters"))?;
     }
     if !args.tags.is_empty() {
-        check_tags(&args.tags).map_err(|error| OvfError::usage("--tags", error))?;
+        check_tags(&args.tags).map_err(|error| ConvertError::usage("--tags", error))?;
         machine.tags.clone_from(&args.tags);
     }
     if args.no_nics || !args.net.is_empty() {
@@ -69,7 +69,7 @@ pub(crate) fn apply(args: &ImportArgs, machine: &mut Machine) -> Result<(), OvfE
     }
     let is_diskless = machine.template.as_deref() == Some("diskless");
     if is_diskless && !args.disk.is_empty() {
-        return Err(OvfError::usage("--disk", OptionError::Diskless));
+        return Err(ConvertError::usage("--disk", OptionError::Diskless));
     }
     if is_diskless || !args.disk.is_empty() {
         machine.disks = parse_disks(&args.disk).map_err(usage("--disk"))?;

@@ -7,7 +7,7 @@ use std::path::Path;
 use data_encoding::HEXLOWER;
 use ring::digest::{self, Algorithm};
 
-use crate::error::OvfError;
+use crate::error::ConvertError;
 use crate::files::{self, CHUNK_BYTES};
 use crate::{Event, EventCallback};
 
@@ -22,7 +22,7 @@ struct MalformedLine {
 }
 
 /// Builds the manifest for these files in `dir`.
-pub(crate) fn generate(dir: &Path, names: &[String]) -> Result<String, OvfError> {
+pub(crate) fn generate(dir: &Path, names: &[String]) -> Result<String, ConvertError> {
     let line = |name: &String| {
         compute_checksum(dir, name, &digest::SHA256).map(|sum| format!("SHA256({name})= {sum}\n"))
     };
@@ -35,20 +35,20 @@ pub(crate) fn verify(
     manifest: &str,
     used: &[&str],
     report: EventCallback<'_>,
-) -> Result<(), OvfError> {
+) -> Result<(), ConvertError> {
     let file = files::open_in(dir, manifest)?;
     let text = files::read_text(file, Path::new(manifest), MANIFEST_BYTES_MAX)?;
     let mut listed = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
         let Some((algorithm, name, sum)) = parse_line(line) else {
-            return Err(OvfError::invalid(manifest, MalformedLine { number }));
+            return Err(ConvertError::invalid(manifest, MalformedLine { number }));
         };
         listed.insert(name, (algorithm, sum));
     }
     for (name, (algorithm, sum)) in &listed {
         report(Event::Progress(format!("Verifying the checksum of {name:?}")));
         if !compute_checksum(dir, name, algorithm)?.eq_ignore_ascii_case(sum) {
-            return Err(OvfError::Checksum { file: (*name).to_owned() });
+            return Err(ConvertError::Checksum { file: (*name).to_owned() });
         }
     }
     for name in used.iter().filter(|name| !listed.contains_key(**name)) {
@@ -74,12 +74,12 @@ fn compute_checksum(
     dir: &Path,
     name: &str,
     algorithm: &'static Algorithm,
-) -> Result<String, OvfError> {
+) -> Result<String, ConvertError> {
     let mut file = files::open_in(dir, name)?;
     let mut sum = digest::Context::new(algorithm);
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
-        match file.read(&mut chunk).map_err(OvfError::io("read", Path::new(name)))? {
+        match file.read(&mut chunk).map_err(ConvertError::io("read", Path::new(name)))? {
             0 => return Ok(HEXLOWER.encode(sum.finish().as_ref())),
             n_bytes => sum.update(&chunk[..n_bytes]),
         }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use tar::{EntryType, Header};
 
-use crate::error::OvfError;
+use crate::error::ConvertError;
 use crate::files;
 use crate::gzip::Gzip;
 
@@ -51,9 +51,9 @@ enum ArchiveError {
 }
 
 /// Unpacks an archive into an empty directory, and returns the name of its descriptor.
-pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
-    let failed = OvfError::io("unpack", path);
-    let reject = |problem: ArchiveError| OvfError::invalid(path, problem);
+pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, ConvertError> {
+    let failed = ConvertError::io("unpack", path);
+    let reject = |problem: ArchiveError| ConvertError::invalid(path, problem);
     // The `tar` crate's errors repeat bytes of the file, so only OS errors are passed on.
     let damaged = |error: io::Error| match error.raw_os_error() {
         Some(_) => failed(error),
@@ -100,8 +100,8 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
 }
 
 /// Packs these files of `dir` in this order.
-pub(crate) fn pack(dir: &Path, names: &[String], path: &Path) -> Result<(), OvfError> {
-    let failed = OvfError::io("write", path);
+pub(crate) fn pack(dir: &Path, names: &[String], path: &Path) -> Result<(), ConvertError> {
+    let failed = ConvertError::io("write", path);
     let mut archive = tar::Builder::new(files::create(path)?);
     for name in names {
         let file = files::open_in(dir, name)?;

@@ -11,7 +11,7 @@ use gantry_model::units::MiB;
 use gantry_storage::{ImageFile, ImageProblem, StorageError};
 
 use crate::args::DiskFormat;
-use crate::error::OvfError;
+use crate::error::ConvertError;
 use crate::files;
 use crate::gzip::Gzip;
 use crate::machine::{Disk, Image};
@@ -31,9 +31,9 @@ enum ImageError {
 
 /// Converts a disk of the package in `dir` to a new raw dump, rounded up to whole MiB, and flushes
 /// it. Returns the dump's length in bytes.
-pub(crate) fn convert_to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfError> {
+pub(crate) fn convert_to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, ConvertError> {
     let dump = files::create(path)?;
-    let failed = OvfError::io("write", path);
+    let failed = ConvertError::io("write", path);
     dump.write_all_at(&disk.content, 0).map_err(&failed)?;
     if let Some(image) = &disk.image {
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
@@ -43,7 +43,7 @@ pub(crate) fn convert_to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u6
         let capacity = disk.capacity_bytes;
         if is_raw && image.file_bytes.is_none() && length + MiB(1).bytes() <= capacity {
             let problem = ImageError::ShorterThanDisk { capacity };
-            return Err(OvfError::invalid(&image.file, problem));
+            return Err(ConvertError::invalid(&image.file, problem));
         }
     }
     let bytes = dump.metadata().map_err(&failed)?.len().max(disk.capacity_bytes).max(1);
@@ -53,12 +53,12 @@ pub(crate) fn convert_to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u6
 }
 
 /// Opens an image. A compressed one is first unpacked into an unnamed file in `scratch`.
-fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfError> {
+fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, ConvertError> {
     let file = image.open(dir)?;
     let found = files::length(&file, &image.file)?;
     if let Some(listed) = image.file_bytes.filter(|listed| found < *listed) {
         let problem = ImageError::Truncated { found, listed };
-        return Err(OvfError::invalid(&image.file, problem));
+        return Err(ConvertError::invalid(&image.file, problem));
     }
     if !image.is_gzip {
         return Ok(file);
@@ -67,11 +67,11 @@ fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfErro
         let unpacked = tempfile::tempfile_in(scratch)?;
         files::write_sparse(&mut Gzip::decompress(file)?, &unpacked).map(|_| unpacked)
     };
-    unpack().map_err(OvfError::io("decompress", Path::new(&image.file)))
+    unpack().map_err(ConvertError::io("decompress", Path::new(&image.file)))
 }
 
 /// Writes the image's content to `dump`. Returns whether the image is raw.
-fn write_raw(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, OvfError> {
+fn write_raw(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, ConvertError> {
     // A guest can write the header of any format to its disk, so a raw image is never probed.
     if image.format == DiskFormat::Raw.uri() {
         return copy(file, dump, path).map(|()| true);
@@ -81,9 +81,11 @@ fn write_raw(image: &Image, file: &File, dump: &File, path: &Path) -> Result<boo
         Ok(()) => Ok(is_named_raw),
         Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path).map(|()| true),
         Err(StorageError::UnsupportedImage { problem, .. }) => {
-            Err(OvfError::invalid(&image.file, ImageError::Unfit(problem)))
+            Err(ConvertError::invalid(&image.file, ImageError::Unfit(problem)))
         }
-        Err(error) => Err(OvfError::Image { file: image.file.clone(), source: Box::new(error) }),
+        Err(error) => {
+            Err(ConvertError::Image { file: image.file.clone(), source: Box::new(error) })
+        }
     }
 }
 
@@ -102,7 +104,7 @@ pub(crate) fn has_unknown_content(path: &Path) -> bool {
     ImageFile::open(path, &ImagePaths::allow_all()).is_err_and(|error| is_unknown(&error))
 }
 
-fn copy(mut from: &File, to: &File, path: &Path) -> Result<(), OvfError> {
+fn copy(mut from: &File, to: &File, path: &Path) -> Result<(), ConvertError> {
     let copied = from.metadata().and_then(|metadata| {
         if metadata.is_file() {
             BulkWriter::sparse(to).copy(from, metadata.len())
@@ -110,7 +112,7 @@ fn copy(mut from: &File, to: &File, path: &Path) -> Result<(), OvfError> {
             files::write_sparse(&mut from, to).map(drop)
         }
     });
-    copied.map_err(OvfError::io("write", path))
+    copied.map_err(ConvertError::io("write", path))
 }
 
 /// Writes a raw dump to a new image at an absolute path.
@@ -118,7 +120,7 @@ pub(crate) fn convert_to_image(
     dump: File,
     format: DiskFormat,
     path: &Path,
-) -> Result<(), OvfError> {
+) -> Result<(), ConvertError> {
     let image = files::create(path)?;
     if format == DiskFormat::Raw {
         return copy(&dump, &image, path);
@@ -135,17 +137,17 @@ pub(crate) fn convert_to_image(
         command.args(["-o", "subformat=streamOptimized,adapter_type=lsilogic"]);
     }
     let output = command.arg("/proc/self/fd/0").arg(path).stdin(dump).output();
-    let output = output.map_err(OvfError::io("run (from qemu-utils)", Path::new(QEMU_IMG)))?;
+    let output = output.map_err(ConvertError::io("run (from qemu-utils)", Path::new(QEMU_IMG)))?;
     if output.status.success() {
         return Ok(());
     }
     let message = format!("qemu-img ended with {}: {}", output.status, tail(&output.stderr));
-    Err(OvfError::io("write", path)(io::Error::other(message)))
+    Err(ConvertError::io("write", path)(io::Error::other(message)))
 }
 
 /// Compresses `file` into a new file at `path`.
-pub(crate) fn compress(file: File, path: &Path) -> Result<(), OvfError> {
+pub(crate) fn compress(file: File, path: &Path) -> Result<(), ConvertError> {
     let packed = files::create(path)?;
     let written = Gzip::compress(file).and_then(|mut gzip| files::write_sparse(&mut gzip, &packed));
-    written.map(drop).map_err(OvfError::io("write", path))
+    written.map(drop).map_err(ConvertError::io("write", path))
 }

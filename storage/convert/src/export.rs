@@ -9,7 +9,7 @@ use gantry_model::names::InstanceName;
 
 use crate::args::{DiskFormat, ExportArgs};
 use crate::config::ConfigError;
-use crate::error::OvfError;
+use crate::error::ConvertError;
 use crate::machine::{Disk, Image, Machine, MachineError};
 use crate::staging::Staging;
 use crate::{Event, EventCallback, archive, config, descriptor, disks, files, manifest};
@@ -31,18 +31,18 @@ enum ExportError {
     Machine(#[from] MachineError),
 }
 
-pub(crate) fn run(args: &ExportArgs, report: EventCallback<'_>) -> Result<PathBuf, OvfError> {
+pub(crate) fn run(args: &ExportArgs, report: EventCallback<'_>) -> Result<PathBuf, ConvertError> {
     if args.format == DiskFormat::Cow {
-        return Err(OvfError::usage("--format", ExportError::CowFormat));
+        return Err(ConvertError::usage("--format", ExportError::CowFormat));
     }
-    let path = std::path::absolute(&args.export).map_err(OvfError::io("open", &args.export))?;
+    let path = std::path::absolute(&args.export).map_err(ConvertError::io("open", &args.export))?;
     let path = if path.is_dir() { path.join(config::FILE) } else { path };
     let dir = path.parent().unwrap_or(&path);
-    let file = File::open(&path).map_err(OvfError::io("open", &path))?;
+    let file = File::open(&path).map_err(ConvertError::io("open", &path))?;
     let config = ExportConfig::parse(&files::read_text(file, &path, CONFIG_BYTES_MAX)?);
-    let config = config.map_err(|error| OvfError::invalid(&path, error.to_string()))?;
+    let config = config.map_err(|error| ConvertError::invalid(&path, error.to_string()))?;
     let mut machine =
-        describe_machine(args, &config).map_err(|error| OvfError::invalid(&path, error))?;
+        describe_machine(args, &config).map_err(|error| ConvertError::invalid(&path, error))?;
     let is_raw = config::has_whole_disks(&config);
     let dumps = machine.disks.iter_mut().map(|disk| open_dump(dir, disk, is_raw));
     let dumps = dumps.collect::<Result<Vec<_>, _>>()?;
@@ -104,23 +104,28 @@ fn describe_machine(args: &ExportArgs, config: &ExportConfig) -> Result<Machine,
 }
 
 /// Opens a disk's dump. Only its length tells whether an OS script has copied the whole disk.
-fn open_dump(dir: &Path, disk: &mut Disk, is_raw: bool) -> Result<File, OvfError> {
+fn open_dump(dir: &Path, disk: &mut Disk, is_raw: bool) -> Result<File, ConvertError> {
     let Image { file, file_bytes, .. } = disk.image.take().unwrap_or_default();
     let dump = files::open_in(dir, &file)?;
     let found = files::length(&dump, &file)?;
     let capacity = disk.capacity_bytes;
     let written = file_bytes.unwrap_or(if is_raw { found.max(capacity) } else { found });
     if found != written {
-        return Err(OvfError::invalid(file, ExportError::DumpLength { found, written }));
+        return Err(ConvertError::invalid(file, ExportError::DumpLength { found, written }));
     }
     if !is_raw && found != capacity {
-        return Err(OvfError::NotWholeDisk { file });
+        return Err(ConvertError::NotWholeDisk { file });
     }
     disk.capacity_bytes = found.max(capacity);
     Ok(dump)
 }
 
-fn write_image(args: &ExportArgs, dump: File, dir: &Path, name: &str) -> Result<Image, OvfError> {
+fn write_image(
+    args: &ExportArgs,
+    dump: File,
+    dir: &Path,
+    name: &str,
+) -> Result<Image, ConvertError> {
     let path = dir.join(name);
     match (args.compress, args.format) {
         (false, format) => disks::convert_to_image(dump, format, &path)?,
@@ -128,8 +133,8 @@ fn write_image(args: &ExportArgs, dump: File, dir: &Path, name: &str) -> Result<
         (true, format) => {
             let plain = path.with_extension("");
             disks::convert_to_image(dump, format, &plain)?;
-            disks::compress(File::open(&plain).map_err(OvfError::io("open", &plain))?, &path)?;
-            std::fs::remove_file(&plain).map_err(OvfError::io("remove", &plain))?;
+            disks::compress(File::open(&plain).map_err(ConvertError::io("open", &plain))?, &path)?;
+            std::fs::remove_file(&plain).map_err(ConvertError::io("remove", &plain))?;
         }
     }
     Ok(Image {

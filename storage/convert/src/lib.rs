@@ -29,7 +29,7 @@ mod staging;
 use std::path::{Path, PathBuf};
 
 pub use args::{ExportArgs, ImportArgs, OvfCommand};
-pub use error::OvfError;
+pub use error::ConvertError;
 
 /// A message from a running conversion. Text from a package is quoted and escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,14 +48,14 @@ type EventCallback<'a> = &'a mut dyn FnMut(Event);
 /// `exports` is this node's export directory. Blocks its thread.
 ///
 /// # Errors
-/// [`OvfError::Usage`] for a wrong option, [`OvfError::Exists`] if the result already exists, and
-/// [`OvfError::Io`] if a file cannot be read or written. The other variants reject the input.
+/// [`ConvertError::Usage`] for a wrong option, [`ConvertError::Exists`] if the result already exists, and
+/// [`ConvertError::Io`] if a file cannot be read or written. The other variants reject the input.
 /// Nothing is left behind.
 pub fn run(
     command: &OvfCommand,
     exports: &Path,
     report: &mut dyn FnMut(Event),
-) -> Result<PathBuf, OvfError> {
+) -> Result<PathBuf, ConvertError> {
     match command {
         OvfCommand::Import(args) => import::run(args, exports, report),
         OvfCommand::Export(args) => export::run(args, report),

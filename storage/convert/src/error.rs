@@ -8,7 +8,7 @@ use gantry_storage::StorageError;
 
 /// A failed conversion. The message does not repeat the source, so print the whole chain.
 #[derive(Debug, thiserror::Error)]
-pub enum OvfError {
+pub enum ConvertError {
     /// A file could not be read or written, or a program failed on it.
     #[error("cannot {attempt} {path:?}")]
     Io {
@@ -65,7 +65,7 @@ pub enum OvfError {
     },
 }
 
-impl OvfError {
+impl ConvertError {
     pub(crate) fn io(attempt: &'static str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Io { attempt, path: path.to_owned(), source }
     }

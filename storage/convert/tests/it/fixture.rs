@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
+use gantry_convert::{ConvertError, Event, OvfCommand};
 use gantry_model::config::exports::ExportConfig;
-use gantry_ovf::{Event, OvfCommand, OvfError};
 
 #[derive(Parser)]
 struct CommandLine {
@@ -108,11 +108,11 @@ impl Fixture {
     }
 
     /// Runs a command line. An argument that starts with `@` is a path in the temporary directory.
-    pub(crate) fn run(&mut self, line: &str) -> Result<PathBuf, OvfError> {
+    pub(crate) fn run(&mut self, line: &str) -> Result<PathBuf, ConvertError> {
         let expand = |arg: &str| arg.strip_prefix('@').map_or(arg.into(), |name| self.path(name));
         let args = ["ovf"].into_iter().chain(line.split_whitespace()).map(expand);
         let command = CommandLine::try_parse_from(args).unwrap().command;
-        gantry_ovf::run(&command, &self.path("exports"), &mut |event| match event {
+        gantry_convert::run(&command, &self.path("exports"), &mut |event| match event {
             Event::Warning(text) => self.warnings.push(text),
             Event::Change(text) => self.changes.push(text),
             Event::Progress(_) => {}

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use gantry_host::fs::durable;
 use tempfile::TempDir;
 
-use crate::error::OvfError;
+use crate::error::ConvertError;
 
 /// The staging directory. Dropping it removes everything that was not published.
 pub(crate) struct Staging {
@@ -29,8 +29,8 @@ impl Drop for CreatedDirs {
 }
 
 impl Staging {
-    pub(crate) fn new(output: &Path) -> Result<Self, OvfError> {
-        let failed = OvfError::io("create a directory in", output);
+    pub(crate) fn new(output: &Path) -> Result<Self, ConvertError> {
+        let failed = ConvertError::io("create a directory in", output);
         let output = std::path::absolute(output).map_err(&failed)?;
         let missing = output.ancestors().take_while(|dir| !dir.exists());
         let created = CreatedDirs(missing.map(Path::to_owned).collect());
@@ -47,14 +47,14 @@ impl Staging {
     }
 
     /// Fails early if publishing `name` would fail because it already exists.
-    pub(crate) fn check_free(&self, name: &str) -> Result<(), OvfError> {
+    pub(crate) fn check_free(&self, name: &str) -> Result<(), ConvertError> {
         let path = self.output.join(name);
-        if path.symlink_metadata().is_ok() { Err(OvfError::Exists { path }) } else { Ok(()) }
+        if path.symlink_metadata().is_ok() { Err(ConvertError::Exists { path }) } else { Ok(()) }
     }
 
     /// Moves either all of these entries to the output directory or none. Returns the path of the
     /// last one.
-    pub(crate) fn publish(self, names: &[String]) -> Result<PathBuf, OvfError> {
+    pub(crate) fn publish(self, names: &[String]) -> Result<PathBuf, ConvertError> {
         let mut path = PathBuf::new();
         for (n_moved, name) in names.iter().enumerate() {
             path = self.output.join(name);
@@ -63,12 +63,12 @@ impl Staging {
                     let _best_effort = fs::rename(self.output.join(name), self.dir().join(name));
                 }
                 return Err(match error.kind() {
-                    ErrorKind::AlreadyExists => OvfError::Exists { path },
-                    _ => OvfError::io("create", &path)(error),
+                    ErrorKind::AlreadyExists => ConvertError::Exists { path },
+                    _ => ConvertError::io("create", &path)(error),
                 });
             }
         }
-        durable::sync_parent(&path).map_err(OvfError::io("flush", &self.output))?;
+        durable::sync_parent(&path).map_err(ConvertError::io("flush", &self.output))?;
         Ok(path)
     }
 }

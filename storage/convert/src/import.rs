@@ -11,7 +11,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::params::HypervisorKind;
 
 use crate::args::ImportArgs;
-use crate::error::OvfError;
+use crate::error::ConvertError;
 use crate::libvirt::{self, DomainFiles};
 use crate::machine::{Machine, MachineError};
 use crate::staging::Staging;
@@ -36,10 +36,10 @@ pub(crate) fn run(
     args: &ImportArgs,
     exports: &Path,
     report: EventCallback<'_>,
-) -> Result<PathBuf, OvfError> {
+) -> Result<PathBuf, ConvertError> {
     // Mistakes in the options are reported before a large package is unpacked.
     options::apply(args, &mut Machine::default())?;
-    args.package.metadata().map_err(OvfError::io("open", &args.package))?;
+    args.package.metadata().map_err(ConvertError::io("open", &args.package))?;
     let output = args.output_dir.as_deref().unwrap_or(exports);
     let staging = Staging::new(output)?;
     if let Some(name) = &args.name {
@@ -53,19 +53,19 @@ pub(crate) fn run(
     let changed = find_risky_parameters(&machine);
     options::apply(args, &mut machine)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
-    let name = name.map_err(|error| OvfError::invalid(&ovf, MachineError::Name(error)))?;
+    let name = name.map_err(|error| ConvertError::invalid(&ovf, MachineError::Name(error)))?;
     machine.rename(name.into());
-    machine.check().map_err(|error| OvfError::invalid(&ovf, error))?;
-    render_config(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
+    machine.check().map_err(|error| ConvertError::invalid(&ovf, error))?;
+    render_config(&machine).map_err(|error| ConvertError::invalid(&ovf, error))?;
     staging.check_free(&machine.name)?;
     verify(&dir, &ovf, &machine, report)?;
 
     let export = staging.dir().join(&machine.name);
     create_dir(&export)?;
     write_dumps(&dir, &mut machine, &export, report)?;
-    let text = render_config(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
+    let text = render_config(&machine).map_err(|error| ConvertError::invalid(&ovf, error))?;
     let path = export.join(config::FILE);
-    durable::write(&path, text.as_bytes()).map_err(OvfError::io("write", &path))?;
+    durable::write(&path, text.as_bytes()).map_err(ConvertError::io("write", &path))?;
     let export = staging.publish(&[machine.name])?;
 
     for change in machine.changes {
@@ -93,21 +93,21 @@ fn read_machine(
     dir: &Path,
     file: &str,
     text: &str,
-) -> Result<Machine, OvfError> {
+) -> Result<Machine, ConvertError> {
     if !args.package.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("xml")) {
         if args.host_root.is_some() {
-            return Err(OvfError::usage("--host-root", ImportError::NotADomain));
+            return Err(ConvertError::usage("--host-root", ImportError::NotADomain));
         }
-        return descriptor::read(text).map_err(|error| OvfError::invalid(file, error));
+        return descriptor::read(text).map_err(|error| ConvertError::invalid(file, error));
     }
     let files = DomainFiles { dir, host_root: args.host_root.as_deref() };
     let mut machine =
-        libvirt::read(text, &files).map_err(|error| OvfError::invalid(file, error))?;
+        libvirt::read(text, &files).map_err(|error| ConvertError::invalid(file, error))?;
     let mut names = BTreeSet::new();
     let images = machine.disks.iter().filter_map(|disk| disk.image.as_ref());
     for image in images.filter(|image| image.host_path.is_none()) {
         if !names.insert(&image.file) || !dir.join(&image.file).exists() {
-            return Err(OvfError::invalid(&image.file, ImportError::NotBesideDomain));
+            return Err(ConvertError::invalid(&image.file, ImportError::NotBesideDomain));
         }
     }
     // The names of domains are seldom host names, so another one does not make this a copy.
@@ -117,8 +117,8 @@ fn read_machine(
     Ok(machine)
 }
 
-fn create_dir(path: &Path) -> Result<(), OvfError> {
-    DirBuilder::new().mode(0o700).create(path).map_err(OvfError::io("create", path))
+fn create_dir(path: &Path) -> Result<(), ConvertError> {
+    DirBuilder::new().mode(0o700).create(path).map_err(ConvertError::io("create", path))
 }
 
 /// Unpacks the package if it is an OVA. Returns its directory and the name of its descriptor.
@@ -126,7 +126,7 @@ fn unpack_and_find_descriptor(
     package: &Path,
     staging: &Staging,
     report: EventCallback<'_>,
-) -> Result<(PathBuf, String), OvfError> {
+) -> Result<(PathBuf, String), ConvertError> {
     let has_extension = |expected: &str| {
         package.extension().is_some_and(|actual| actual.eq_ignore_ascii_case(expected))
     };
@@ -143,7 +143,7 @@ fn unpack_and_find_descriptor(
         .filter(|_| has_extension("ovf") || has_extension("xml"))
     {
         Some((dir, name)) => Ok((dir.to_owned(), name.to_string_lossy().into_owned())),
-        None => Err(OvfError::invalid(package, ImportError::UnknownExtension)),
+        None => Err(ConvertError::invalid(package, ImportError::UnknownExtension)),
     }
 }
 
@@ -152,7 +152,7 @@ fn verify(
     ovf: &str,
     machine: &Machine,
     report: EventCallback<'_>,
-) -> Result<(), OvfError> {
+) -> Result<(), ConvertError> {
     let mut used = vec![ovf];
     for image in machine.disks.iter().filter_map(|disk| disk.image.as_ref()) {
         image.open(dir)?;
@@ -176,7 +176,7 @@ fn write_dumps(
     machine: &mut Machine,
     export: &Path,
     report: EventCallback<'_>,
-) -> Result<(), OvfError> {
+) -> Result<(), ConvertError> {
     for (index, disk) in machine.disks.iter_mut().enumerate() {
         report(Event::Progress(format!("Writing disk {index}")));
         let path = export.join(config::dump_name(index));

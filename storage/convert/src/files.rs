@@ -10,7 +10,7 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use rustix::fs::{Mode, OFlags};
 
-use crate::error::OvfError;
+use crate::error::ConvertError;
 use crate::machine::Image;
 
 /// The copy buffer's size. A lower value takes more system calls; a higher one finds fewer holes.
@@ -38,14 +38,14 @@ pub(crate) fn is_plain_name(name: &str) -> bool {
 }
 
 /// Opens a regular file that is directly in `dir`.
-pub(crate) fn open_in(dir: &Path, name: &str) -> Result<File, OvfError> {
+pub(crate) fn open_in(dir: &Path, name: &str) -> Result<File, ConvertError> {
     if !is_plain_name(name) {
-        return Err(OvfError::invalid(name, FileError::UnsafeName));
+        return Err(ConvertError::invalid(name, FileError::UnsafeName));
     }
     // Without NONBLOCK, opening a pipe would wait forever.
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let irregular = || OvfError::invalid(name, FileError::NotRegular);
-    let failed = OvfError::io("open", Path::new(name));
+    let irregular = || ConvertError::invalid(name, FileError::NotRegular);
+    let failed = ConvertError::io("open", Path::new(name));
     let file = match rustix::fs::open(dir.join(name), flags, Mode::empty()) {
         Err(rustix::io::Errno::LOOP) => return Err(irregular()),
         opened => File::from(opened.map_err(|errno| failed(errno.into()))?),
@@ -55,24 +55,24 @@ pub(crate) fn open_in(dir: &Path, name: &str) -> Result<File, OvfError> {
 
 impl Image {
     /// Opens the image of a package in `dir`, unless a guest may still be writing to it.
-    pub(crate) fn open(&self, dir: &Path) -> Result<File, OvfError> {
+    pub(crate) fn open(&self, dir: &Path) -> Result<File, ConvertError> {
         let file = match &self.host_path {
             Some(path) => open_file_or_device(path)?,
             None => open_in(dir, &self.file)?,
         };
         if is_locked(&file) {
-            return Err(OvfError::invalid(&self.file, FileError::InUse));
+            return Err(ConvertError::invalid(&self.file, FileError::InUse));
         }
         Ok(file)
     }
 }
 
-fn open_file_or_device(path: &Path) -> Result<File, OvfError> {
-    let kind = path.metadata().map_err(OvfError::io("open", path))?.file_type();
+fn open_file_or_device(path: &Path) -> Result<File, ConvertError> {
+    let kind = path.metadata().map_err(ConvertError::io("open", path))?.file_type();
     if !kind.is_file() && !kind.is_block_device() {
-        return Err(OvfError::invalid(path, FileError::NotRegular));
+        return Err(ConvertError::invalid(path, FileError::NotRegular));
     }
-    File::open(path).map_err(OvfError::io("open", path))
+    File::open(path).map_err(ConvertError::io("open", path))
 }
 
 /// QEMU locks some bytes of each image that it uses.
@@ -82,28 +82,30 @@ fn is_locked(file: &File) -> bool {
     fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock)).is_ok() && i32::from(lock.l_type) != libc::F_UNLCK
 }
 
-pub(crate) fn length(file: &File, name: &str) -> Result<u64, OvfError> {
-    Ok(file.metadata().map_err(OvfError::io("read", Path::new(name)))?.len())
+pub(crate) fn length(file: &File, name: &str) -> Result<u64, ConvertError> {
+    Ok(file.metadata().map_err(ConvertError::io("read", Path::new(name)))?.len())
 }
 
-pub(crate) fn read_text(file: File, path: &Path, bytes_max: usize) -> Result<String, OvfError> {
+pub(crate) fn read_text(file: File, path: &Path, bytes_max: usize) -> Result<String, ConvertError> {
     let mut bytes = Vec::new();
-    file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(OvfError::io("read", path))?;
+    file.take(bytes_max as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(ConvertError::io("read", path))?;
     if bytes.len() > bytes_max {
-        return Err(OvfError::invalid(path, FileError::TooLarge { bytes_max }));
+        return Err(ConvertError::invalid(path, FileError::TooLarge { bytes_max }));
     }
-    String::from_utf8(bytes).map_err(|_| OvfError::invalid(path, FileError::NotUtf8))
+    String::from_utf8(bytes).map_err(|_| ConvertError::invalid(path, FileError::NotUtf8))
 }
 
 /// Creates a file that only its owner can read, because disks contain secrets.
-pub(crate) fn create(path: &Path) -> Result<File, OvfError> {
+pub(crate) fn create(path: &Path) -> Result<File, ConvertError> {
     let created = File::options().read(true).write(true).create_new(true).mode(0o600).open(path);
-    created.map_err(OvfError::io("create", path))
+    created.map_err(ConvertError::io("create", path))
 }
 
-pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), OvfError> {
+pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), ConvertError> {
     let written = write_sparse(&mut text.as_bytes(), &create(path)?);
-    written.map(drop).map_err(OvfError::io("write", path))
+    written.map(drop).map_err(ConvertError::io("write", path))
 }
 
 /// Fills a new file, with holes for zeros, and returns its length. Fails before the file system
