@@ -104,6 +104,7 @@ impl Runtime {
                 attachment: disk.hvinfo.attachment(index),
                 serial: disk.hvinfo.serial.clone(),
                 device_id: disk.hvinfo.device_id.clone().or_else(usual_id),
+                ..DiskDevice::default()
             };
             devices.disks.insert(disk.uuid, device);
         }
@@ -112,6 +113,7 @@ impl Runtime {
                 attachment: nic.hvinfo.attachment(index),
                 has_rom: nic.hvinfo.romfile.is_none(),
                 has_vlan_filter: nic.hvinfo.ctrl_vlan.is_none(),
+                model: None,
             };
             devices.nics.insert(nic.uuid, device);
         }

@@ -131,7 +131,7 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
         let accepted = "written as in a shell, with all quotes closed and without comments";
         return Err(invalid("kvm_extra", &params.kvm_extra, accepted));
     }
-    devices::check(&spec.disks, params)?;
+    devices::check(spec, params)?;
     netdev::check(&spec.nics, spec.disks.len(), params)?;
     machine::check(spec, params)?;
     display::parse_bind(params, spec.name.as_str(), spec.network_port)?;

@@ -140,8 +140,12 @@ async fn boot_described(fixture: &mut KvmFixture, description: Description) -> G
         Nic::new(NicUuid(Uuid::from_u128(1 << 96)), "52:54:00:00:00:01".parse().expect("valid"));
     let attach = |address| Attachment { position: 0, pci: Some(address), boots: true };
     let disk = DiskDevice { attachment: attach(description.disk), ..DiskDevice::default() };
-    let card =
-        NicDevice { attachment: attach(description.nic), has_rom: true, has_vlan_filter: true };
+    let card = NicDevice {
+        attachment: attach(description.nic),
+        has_rom: true,
+        has_vlan_filter: true,
+        model: None,
+    };
     spec.machine.devices.disks.insert(spec.disks[0].uuid, disk);
     spec.machine.devices.nics.insert(nic.uuid, card);
     spec.machine.board = description.board;

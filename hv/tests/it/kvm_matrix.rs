@@ -308,7 +308,7 @@ async fn a_guest_starts_with_the_maximum_number_of_devices() {
         ("usb_devices", "mouse,keyboard"),
         ("cdrom_disk_type", "scsi-cd"),
     ];
-    let controllers = ["lsi", "dc390", "megasas", "virtio-scsi-pci"];
+    let controllers = ["lsi", "dc390", "megasas", "mptsas1068", "pvscsi", "virtio-scsi-pci"];
     for machine in ["pc", "q35"] {
         let values_for = |disk_type, controller| {
             let specific = [
@@ -327,7 +327,7 @@ async fn a_guest_starts_with_the_maximum_number_of_devices() {
         ];
         cases.push((values_for("ide", "lsi"), 4, 8));
         for controller in controllers {
-            let n_disks = if matches!(controller, "lsi" | "dc390") { 5 } else { 16 };
+            let n_disks = if matches!(controller, "lsi" | "dc390" | "mptsas1068") { 5 } else { 16 };
             cases.push(([values_for("scsi-hd", controller), cds.to_vec()].concat(), n_disks, 4));
         }
         for (values, n_disks, n_nics) in cases {

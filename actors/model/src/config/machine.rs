@@ -4,6 +4,7 @@
 //! are called, which depends on the past of the instance and so cannot be derived.
 
 mod placement;
+mod ports;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -15,10 +16,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::placement::{Buses, DISK_SLOTS_END, NIC_SLOTS, Q35_USB_SLOT};
+pub use self::ports::{DeviceTypes, DiskPort};
 pub use self::topology::{Bridge, BridgeModel, InvalidMachine};
 use crate::config::{Disk, Instance};
 use crate::ids::{DiskUuid, InstanceUuid, NicUuid};
-use crate::params::HvParams;
+use crate::params::{HvParams, NicType};
 
 /// The slot of a new machine's SCSI controller: the last one below the disks. If QEMU chose it, the
 /// path of every SCSI disk would change with the display.
@@ -116,6 +118,14 @@ pub struct Board {
     /// numbers.
     #[serde(skip_serializing_if = "is_default")]
     pub follows_ganeti: bool,
+    /// Whether q35 leaves hotplug to its bridges instead of ACPI, as it did before QEMU 6.1. Linux
+    /// then names interfaces differently.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_native_hotplug: bool,
+    /// The parameters with which the machine was imported. [`DiskDevice::port`] and
+    /// [`NicDevice::model`] hold only until the operator chooses others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub imported_types: Option<DeviceTypes>,
 }
 
 impl Board {
@@ -153,6 +163,8 @@ pub enum Controller {
     Balloon,
     /// The random number generator.
     Rng,
+    /// An AHCI controller besides that of the chipset, for disks with [`DiskPort::Sata`].
+    Sata,
     /// The controller of SCSI disks and CD drives.
     Scsi,
     /// The controller of cloud-init's seed.
@@ -174,6 +186,7 @@ impl fmt::Display for Controller {
         f.pad(match self {
             Self::Balloon => "balloon",
             Self::Rng => "rng",
+            Self::Sata => "sata",
             Self::Scsi => "scsi",
             Self::Seed => "seed",
             Self::Serial => "serial",
@@ -284,6 +297,34 @@ pub struct DiskDevice {
     /// The device identification of a SCSI disk. `None` is the serial number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device_id: Option<DeviceLabel>,
+    /// With `None`, `disk_type` chooses the bus and the position chooses the address. If a position
+    /// would select this port, the disk must have it, so that no new disk gets the port too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<DiskPort>,
+    /// The World Wide Name of an IDE or SCSI disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wwn: Option<u64>,
+    /// Whether an IDE or SCSI disk reports that it does not rotate.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_ssd: bool,
+}
+
+impl DiskDevice {
+    /// Whether its attachment needs a PCI address.
+    #[must_use]
+    pub fn is_pci(&self, buses: &Buses) -> bool {
+        self.port.map_or(buses.has_pci_disks, DiskPort::is_pci)
+    }
+
+    /// Where the guest sees it, such as `slot 12`, `unit 1` or `SATA 0`.
+    #[must_use]
+    pub fn describe_address(&self) -> String {
+        match self.port {
+            None | Some(DiskPort::Virtio) => self.attachment.to_string(),
+            Some(port @ DiskPort::OwnScsi { .. }) => format!("{} {port}", self.attachment),
+            Some(port) => port.to_string(),
+        }
+    }
 }
 
 /// How a guest sees a NIC.
@@ -297,6 +338,9 @@ pub struct NicDevice {
     /// Whether a virtio NIC offers a VLAN filter, as QEMU's default is.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_vlan_filter: bool,
+    /// `None` is the instance's `nic_type`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<NicType>,
 }
 
 /// A serial number or device identification. It is safe to use on QEMU's command line.
@@ -360,6 +404,7 @@ impl Devices {
         for (id, device) in &mut self.disks {
             device.serial = Some(DeviceLabel::for_disk(*id));
             device.device_id = None;
+            device.wwn = None;
         }
     }
 }

@@ -96,6 +96,9 @@ choices! {
     ///
     /// Ganeti also accepts `mtd` and `sd`, which QEMU's PC machines lack, and `pflash`, which
     /// replaces the firmware with the disk.
+    #[derive(Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+    #[serde(rename_all = "kebab-case")]
     DiskType {
         Ide = "ide",
         Paravirtual = "paravirtual",
@@ -161,8 +164,13 @@ choices! {
     }
 
     /// The network card of a KVM guest; `paravirtual` is virtio.
+    #[derive(Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+    #[serde(rename_all = "snake_case")]
     NicType {
         E1000 = "e1000",
+        E1000Server = "e1000-82545em",
+        E1000e = "e1000e",
         I82551 = "i82551",
         I82557b = "i82557b",
         I82559er = "i82559er",
@@ -171,6 +179,7 @@ choices! {
         Paravirtual = "paravirtual",
         Pcnet = "pcnet",
         Rtl8139 = "rtl8139",
+        Vmxnet3 = "vmxnet3",
     }
 
     /// What happens when a guest reboots itself.
@@ -180,10 +189,16 @@ choices! {
     }
 
     /// The SCSI controller of a KVM guest.
+    #[derive(Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+    #[serde(rename_all = "kebab-case")]
     ScsiController {
         Dc390 = "dc390",
         Lsi = "lsi",
+        Lsi53c810 = "lsi53c810",
         Megasas = "megasas",
+        Mptsas1068 = "mptsas1068",
+        Pvscsi = "pvscsi",
         VirtioScsiPci = "virtio-scsi-pci",
     }
 
@@ -291,5 +306,13 @@ impl DiskType {
     #[must_use]
     pub fn is_passthrough(self) -> bool {
         matches!(self, Self::ScsiBlock | Self::ScsiGeneric)
+    }
+}
+
+impl ScsiController {
+    /// Whether its bus has only eight ids, of which the controller uses one.
+    #[must_use]
+    pub fn is_narrow(self) -> bool {
+        matches!(self, Self::Dc390 | Self::Lsi | Self::Lsi53c810 | Self::Mptsas1068)
     }
 }

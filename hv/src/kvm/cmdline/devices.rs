@@ -1,7 +1,11 @@
 //! The devices of a guest on QEMU's command line: disks, CD and floppy drives, USB, sound.
 
+use std::mem::discriminant;
+
 use gantry_host::Command;
-use gantry_model::config::machine::{Board, Controller, DISK_SLOTS_END, DiskDevice, Machine};
+use gantry_model::config::machine::{
+    Board, Controller, DISK_SLOTS_END, DiskDevice, DiskPort, Machine,
+};
 use gantry_model::config::{DiskMode, FirmwareDisk, GuestSpec, Volume};
 use gantry_model::params::{
     BootDevice, CdMedium, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType, KvmParams,
@@ -80,6 +84,33 @@ fn bus(disk_type: DiskType) -> Bus {
     }
 }
 
+/// Returns the port that a position selects on the bus of `disk_type`.
+fn port_at(params: &KvmParams, position: usize) -> DiskPort {
+    let position = u8::try_from(position).unwrap_or(u8::MAX);
+    match bus(params.disk_type) {
+        Bus::Virtio => DiskPort::Virtio,
+        Bus::Ide if is_q35(params) => DiskPort::Ide { bus: position, unit: 0 },
+        Bus::Ide => DiskPort::Ide { bus: position / 2, unit: position % 2 },
+        Bus::Scsi(_) => DiskPort::Scsi { target: position, lun: 0 },
+    }
+}
+
+fn disk_port(params: &KvmParams, disk: &DiskDevice) -> DiskPort {
+    disk.port.unwrap_or_else(|| port_at(params, disk.attachment.position as usize))
+}
+
+/// Whether the disk is on the bus of `disk_type`, whose controller the guest has even without it.
+pub(crate) fn is_on_usual_bus(params: &KvmParams, disk: &DiskDevice) -> bool {
+    discriminant(&disk_port(params, disk)) == discriminant(&port_at(params, 0))
+}
+
+/// Returns the bus and the unit of a CD drive. These take the highest addresses, because disks fill
+/// the buses from the lowest.
+fn cdrom_ide_address(params: &KvmParams, nth: usize) -> (u8, u8) {
+    let nth = nth as u8;
+    if is_q35(params) { (LAST_AHCI_PORT as u8 - nth, 0) } else { (1, 1 - nth) }
+}
+
 /// Whether CD drives use SCSI rather than IDE. A guest does not see a virtio disk as a CD, so
 /// `paravirtual` means IDE here.
 fn cdrom_is_scsi(params: &KvmParams) -> bool {
@@ -95,14 +126,9 @@ pub(crate) fn cdrom_id(drive: usize) -> String {
     format!("cdrom{drive}")
 }
 
-/// Whether the SCSI controller has a narrow bus, with only eight ids.
-fn has_narrow_scsi_bus(params: &KvmParams) -> bool {
-    matches!(params.scsi_controller_type, ScsiController::Dc390 | ScsiController::Lsi)
-}
-
 /// Returns the SCSI id of a CD drive, above the ids of the disks.
 fn cdrom_scsi_id(params: &KvmParams, nth: usize) -> usize {
-    if has_narrow_scsi_bus(params) { LSI_DISKS_MAX - 1 - nth } else { DISKS_MAX + nth }
+    if params.scsi_controller_type.is_narrow() { LSI_DISKS_MAX - 1 - nth } else { DISKS_MAX + nth }
 }
 
 /// Returns how many disks fit on their bus.
@@ -112,25 +138,39 @@ pub(crate) fn n_disks_max(params: &KvmParams) -> usize {
     match bus(params.disk_type) {
         Bus::Ide if cdrom_is_scsi(params) => n_ide_drives,
         Bus::Ide => n_ide_drives - n_cdroms,
-        Bus::Scsi(_) if has_narrow_scsi_bus(params) && cdrom_is_scsi(params) => {
+        Bus::Scsi(_) if params.scsi_controller_type.is_narrow() && cdrom_is_scsi(params) => {
             LSI_DISKS_MAX - n_cdroms
         }
-        Bus::Scsi(_) if has_narrow_scsi_bus(params) => LSI_DISKS_MAX,
+        Bus::Scsi(_) if params.scsi_controller_type.is_narrow() => LSI_DISKS_MAX,
         Bus::Scsi(_) => DISKS_MAX,
         Bus::Virtio => n_disk_slots(params),
     }
 }
 
 /// Checks the number and kind of the disks, and the USB and sound devices.
-pub(crate) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError> {
+pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError> {
+    let disks = &spec.disks;
+    let placed = placed_machine(spec).devices.disks;
     let n_disks_max = n_disks_max(params);
     // Firmware disks are not on the bus, but they move the disks behind them to later addresses.
     let n_trailing = disks.iter().rev().take_while(|disk| is_firmware_store(params, disk)).count();
     let is_ide = bus(params.disk_type) == Bus::Ide;
     let n_disks = if is_ide { disks.len() - n_trailing } else { disks.len() };
+    let is_elsewhere = |disk: &&DiskDevice| {
+        disk.port.is_some() && disk.attachment.position as usize >= n_disks_max
+    };
+    let n_disks = n_disks.saturating_sub(placed.values().filter(is_elsewhere).count());
     if n_disks > n_disks_max {
         let accepted = format!("at most {n_disks_max} with disk_type={}", params.disk_type);
         return Err(invalid("number of disks", n_disks, &accepted));
+    }
+    for nth in (0..cdroms(params).count()).filter(|_| !cdrom_is_scsi(params)) {
+        let (bus, unit) = cdrom_ide_address(params, nth);
+        let port = DiskPort::Ide { bus, unit };
+        if placed.values().any(|disk| disk.port == Some(port)) {
+            let accepted = format!("scsi-cd, because a disk has the drive's address, {port}");
+            return Err(invalid("cdrom_disk_type", "ide", &accepted));
+        }
     }
     if let Some(disk) = disks.iter().find(|disk| disk.mode == DiskMode::Ro) {
         let value = format!("ro (disk {})", disk.index);
@@ -159,14 +199,7 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
     if params.disk_iothread {
         command = command.args(["-object", &format!("iothread,id={IOTHREAD_ID}")]);
     }
-    // The controller is added even without disks, because disks may be hot-plugged.
-    if matches!(bus(params.disk_type), Bus::Scsi(_))
-        || (cdrom_is_scsi(params) && cdroms(params).next().is_some())
-    {
-        let address = controller_address(plan.spec, Controller::Scsi);
-        command =
-            command.args(["-device", &format!("{},id=scsi{address}", scsi_controller(params))]);
-    }
+    command = with_disk_controllers(command, plan, &machine);
     let mut disks: Vec<_> = disks_with_positions(plan.spec).zip(plan.disks).collect();
     disks.sort_by_key(|((slot, _), _)| *slot);
     for ((slot, disk), path) in disks {
@@ -184,6 +217,37 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
         command = with_floppy(command, params);
     }
     with_sound(with_usb(command, params, &machine.board), plan)
+}
+
+fn with_disk_controllers(
+    mut command: Command,
+    plan: &LaunchPlan<'_>,
+    machine: &Machine,
+) -> Command {
+    let params = plan.params;
+    let ports = || machine.devices.disks.values().filter_map(|disk| disk.port);
+    // The controller is added even without disks, because disks may be hot-plugged.
+    if matches!(bus(params.disk_type), Bus::Scsi(_))
+        || (cdrom_is_scsi(params) && cdroms(params).next().is_some())
+        || ports().any(|port| matches!(port, DiskPort::Scsi { .. }))
+    {
+        let address = controller_address(plan.spec, Controller::Scsi);
+        command =
+            command.args(["-device", &format!("{},id=scsi{address}", scsi_controller(params))]);
+    }
+    if ports().any(|port| matches!(port, DiskPort::Sata { .. })) {
+        let address = controller_address(plan.spec, Controller::Sata);
+        command = command.args(["-device", &format!("ahci,id=sata,multifunction=on{address}")]);
+    }
+    for disk in machine.devices.disks.values() {
+        if let Some(DiskPort::OwnScsi { .. }) = disk.port {
+            let position = disk.attachment.position;
+            let address = device_address(params, &machine.board, disk.attachment.pci);
+            let controller = format!("{},id=scsi{position}{address}", scsi_controller(params));
+            command = command.args(["-device", &controller]);
+        }
+    }
+    command
 }
 
 /// Adds the floppy drive. The default machine already has a controller, and a second one would hide
@@ -250,8 +314,16 @@ fn identity_properties(params: &KvmParams, device: &DiskDevice) -> String {
     }
     // Without this, QEMU uses the serial number, and refuses one of more than 20 characters.
     let scsi_id = device.device_id.as_ref().or(device.serial.as_ref());
-    if let Some(id) = scsi_id.filter(|_| matches!(bus(params.disk_type), Bus::Scsi(_))) {
+    let port = disk_port(params, device);
+    let is_scsi = matches!(port, DiskPort::Scsi { .. } | DiskPort::OwnScsi { .. });
+    if let Some(id) = scsi_id.filter(|_| is_scsi) {
         properties.push_str(&format!(",device_id={id}"));
+    }
+    if let Some(wwn) = device.wwn.filter(|_| port != DiskPort::Virtio) {
+        properties.push_str(&format!(",wwn={wwn}"));
+    }
+    if device.is_ssd && port != DiskPort::Virtio && params.disk_type != DiskType::ScsiCd {
+        properties.push_str(",rotation_rate=1");
     }
     properties
 }
@@ -262,13 +334,21 @@ pub(crate) fn disk_device(params: &KvmParams, machine: &Machine, disk: &Volume) 
     let disk_idx = stored.attachment.position as usize;
     let node = disk_node_name(disk_idx);
     let id = device_id("disk", &disk.uuid.to_string());
-    let device = match bus(params.disk_type) {
-        Bus::Ide if is_q35(params) => {
-            format!("ide-hd,bus=ide.{disk_idx},unit=0")
+    let scsi_disk = match bus(params.disk_type) {
+        Bus::Scsi(device) => device,
+        Bus::Ide | Bus::Virtio => "scsi-hd",
+    };
+    let device = match disk_port(params, stored) {
+        DiskPort::Ide { bus, unit } => format!("ide-hd,bus=ide.{bus},unit={unit}"),
+        DiskPort::Sata { port } => format!("ide-hd,bus=sata.{port}"),
+        DiskPort::Scsi { target, lun: 0 } => format!("{scsi_disk},bus=scsi.0,scsi-id={target}"),
+        DiskPort::Scsi { target, lun } => {
+            format!("{scsi_disk},bus=scsi.0,scsi-id={target},lun={lun}")
         }
-        Bus::Ide => format!("ide-hd,bus=ide.{},unit={}", disk_idx / 2, disk_idx % 2),
-        Bus::Scsi(device) => format!("{device},bus=scsi.0,scsi-id={disk_idx}"),
-        Bus::Virtio => {
+        DiskPort::OwnScsi { lun } => {
+            format!("{scsi_disk},bus=scsi{disk_idx}.0,scsi-id=0,lun={lun}")
+        }
+        DiskPort::Virtio => {
             let is_unreliable = disk.template().features().ignores_write_zeroes;
             let zeroes = if is_unreliable { ",write-zeroes=off" } else { "" };
             let iothread = if params.disk_iothread {
@@ -342,13 +422,11 @@ fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
             CdMedium::Empty => String::new(),
             _ => format!(",format=raw,file={}", escape_commas(path)),
         };
-        // CD drives take the highest addresses, because disks fill the buses from the lowest.
         let device = if scsi {
             format!("scsi-cd,bus=scsi.0,scsi-id={}", cdrom_scsi_id(params, nth))
-        } else if is_q35(params) {
-            format!("ide-cd,bus=ide.{},unit=0", LAST_AHCI_PORT - nth)
         } else {
-            format!("ide-cd,bus=ide.1,unit={}", 1 - nth)
+            let (bus, unit) = cdrom_ide_address(params, nth);
+            format!("ide-cd,bus=ide.{bus},unit={unit}")
         };
         let boot = if params.cdrom_boot_once && cd_idx == 0 {
             ",bootindex=0"

@@ -49,9 +49,10 @@ pub(crate) fn placed_machine(spec: &GuestSpec) -> Machine {
     // Firmware disks are not on the bus, so they give way to a disk that has found no room there.
     let (stores, on_bus): (Vec<&Volume>, Vec<&Volume>) =
         spec.disks.iter().partition(|disk| is_firmware_store(params, disk));
-    let mut positions =
-        on_bus.iter().map(|disk| machine.devices.disks[&disk.uuid].attachment.position);
-    if positions.any(|position| position as usize >= buses.n_disk_positions) {
+    let mut placed = on_bus.iter().map(|disk| &machine.devices.disks[&disk.uuid]);
+    if placed.any(|disk| {
+        disk.port.is_none() && disk.attachment.position as usize >= buses.n_disk_positions
+    }) {
         for store in stores {
             machine.devices.disks.remove(&store.uuid);
         }
@@ -88,11 +89,15 @@ pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError>
     }
     let placed = machine.devices;
     let accepted = "lower, because the machine has no free PCI slot";
-    if buses.has_pci_disks && placed.disks.values().any(|disk| disk.attachment.pci.is_none()) {
+    if placed.disks.values().any(|disk| disk.is_pci(&buses) && disk.attachment.pci.is_none()) {
         return Err(invalid("number of disks", spec.disks.len(), accepted));
     }
     if buses.has_pci_nics && placed.nics.values().any(|nic| nic.attachment.pci.is_none()) {
         return Err(invalid("number of interfaces", spec.nics.len(), accepted));
+    }
+    if netdev::n_queues(params) > 1 && placed.nics.values().any(|nic| nic.model.is_some()) {
+        let accepted = "1, because the machine has an interface that is not virtio";
+        return Err(invalid("virtio_net_queues", params.virtio_net_queues, accepted));
     }
     Ok(())
 }
@@ -193,6 +198,9 @@ pub(crate) fn with_board(mut command: Command, plan: &LaunchPlan<'_>) -> Command
         identity.generation.filter(|_| plan.params.acpi && !board.follows_ganeti)
     {
         command = command.args(["-device", &format!("vmgenid,id=vmgenid0,guid={generation}")]);
+    }
+    if board.has_native_hotplug {
+        command = command.args(["-global", "ICH9-LPC.acpi-pci-hotplug-with-bridge-support=off"]);
     }
     for (index, bridge) in board.bridges.iter().enumerate() {
         command = command.args(["-device", &bridge_device(bridge, index + 1)]);

@@ -126,21 +126,22 @@ pub(crate) fn nic_device(
     let id = device_id("nic", &nic.uuid.to_string());
     let queues = n_queues(params);
     let address = bus_address(params, &machine.board, stored.attachment);
-    let mut card = format!("{}{address}", device_model(params.nic_type));
+    let nic_type = stored.model.unwrap_or(params.nic_type);
+    let mut card = format!("{}{address}", device_model(nic_type));
     if queues > 1 && matches!(backend, NetdevBackend::Tap { .. }) {
         // Two MSI-X vectors per queue, one for configuration changes and one for the control queue.
         card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
     }
-    if params.nic_type == NicType::Paravirtual && !stored.has_vlan_filter {
+    if nic_type == NicType::Paravirtual && !stored.has_vlan_filter {
         // See findings/qemu-migration-empties-vlan-filter.sh. The bridge filters anyway.
         card.push_str(",ctrl_vlan=off");
     }
-    if let Some(mtu) = nic.mtu.filter(|_| params.nic_type == NicType::Paravirtual) {
+    if let Some(mtu) = nic.mtu.filter(|_| nic_type == NicType::Paravirtual) {
         card.push_str(&format!(",host_mtu={mtu}"));
     }
     let boot = boot_index(params, BootDevice::Network, stored.attachment.boots);
     // An isolated QEMU could not read the boot ROM of a hot-plugged NIC.
-    if boot.is_empty() && !stored.has_rom && params.nic_type != NicType::Ne2kIsa {
+    if boot.is_empty() && !stored.has_rom && nic_type != NicType::Ne2kIsa {
         card.push_str(",romfile=");
     }
     format!("{card},netdev=net-{id},mac={},id={id}{boot}", nic.mac)

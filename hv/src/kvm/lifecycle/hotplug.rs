@@ -23,7 +23,7 @@ use crate::contract::Device;
 use crate::contract::capabilities::{DeviceId, Hotplug, NewDevice};
 use crate::error::HvError;
 use crate::kvm::block::mirror::current_disk_node;
-use crate::kvm::cmdline::devices::{blockdev_options, disk_device};
+use crate::kvm::cmdline::devices::{blockdev_options, disk_device, is_on_usual_bus};
 use crate::kvm::cmdline::firmware::is_firmware_store_by_id;
 use crate::kvm::cmdline::machine::placed_machine;
 use crate::kvm::cmdline::netdev::{NetdevBackend, netdev_option, nic_device};
@@ -92,6 +92,14 @@ fn check_hotpluggable(record: &GuestRecord, device: DeviceId) -> Result<(), HvEr
 /// Rejects adding or removing a device of `spec` whose bus has no hotplug.
 fn check_bus_has_hotplug(spec: &GuestSpec, device: DeviceId) -> Result<(), HvError> {
     let machine = placed_machine(spec);
+    // Its controller would stay behind, and the target of a migration would lack it.
+    if let DeviceId::Disk(id) = device
+        && let Some(disk) = machine.devices.disks.get(&id)
+        && !is_on_usual_bus(kvm_params(spec)?, disk)
+    {
+        let reason = format!("for the imported disk at {}", disk.describe_address());
+        return Err(HvError::NoHotplug { reason });
+    }
     let address = match device {
         DeviceId::Disk(id) => machine.devices.disks.get(&id).and_then(|disk| disk.attachment.pci),
         DeviceId::Nic(id) => machine.devices.nics.get(&id).and_then(|nic| nic.attachment.pci),
@@ -175,8 +183,8 @@ fn to_qmp_arguments(implied_key: &str, option: &str) -> Properties {
         let (key, text) = part.split_once('=').unwrap_or((implied_key, part));
         let value = match key {
             "vhost" | "vnet_hdr" | "mq" | "ctrl_vlan" => Property::Flag(text == "on"),
-            "queues" | "num-queues" | "hubid" | "vectors" | "bootindex" | "scsi-id"
-            | "host_mtu" => {
+            "queues" | "num-queues" | "hubid" | "vectors" | "bootindex" | "scsi-id" | "lun"
+            | "rotation_rate" | "wwn" | "host_mtu" => {
                 text.parse().map_or_else(|_| Property::Text(text.to_owned()), Property::Number)
             }
             _ => Property::Text(text.to_owned()),

@@ -145,7 +145,7 @@ fn disk_details(disk: &Disk, machine: Option<&Machine>) -> DiskDetails {
         uuid: Some(disk.uuid),
         request: DiskRequest { spindles: disk.location.spindles(), ..disk.to_request() },
         logical_id: disk.location.id().into_iter().map(|(_, part)| part).collect(),
-        slot: device.map(|device| device.attachment.to_string()),
+        slot: device.map(|device| device.describe_address()),
         serial: device.and_then(|device| Some(device.serial.as_ref()?.to_string())),
         problem: None,
     }

@@ -79,7 +79,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Disk_slots",
         Other,
         "Bus address of each disk in the guest",
-        |state, _, instance| list_disks(state, instance, |disk| Some(disk.attachment.to_string()))
+        |state, _, instance| list_disks(state, instance, |disk| Some(disk.describe_address()))
     ),
     column!(
         "nic.slots",

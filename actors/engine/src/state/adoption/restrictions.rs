@@ -303,7 +303,8 @@ fn has_ganeti_value(name: &str, value: &str) -> bool {
         }
         "cpu_type" => !value.starts_with("x86-64-v"),
         "machine_version" => !value.contains("q35"),
-        "scsi_controller_type" => value != "dc390",
+        "nic_type" => !["e1000-82545em", "e1000e", "vmxnet3"].contains(&value),
+        "scsi_controller_type" => ["lsi", "megasas", "virtio-scsi-pci"].contains(&value),
         "security_model" => value != "auto",
         "usb_devices" => !value.contains("usb-"),
         _ => true,

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 use super::topology::{LAST_SLOT, find_bridge};
 use super::{
-    Attachment, Board, Bridge, BridgeModel, Controller, DeviceLabel, DiskDevice, Machine,
-    NicDevice, PciAddress, UsbModel,
+    Attachment, Board, Bridge, BridgeModel, Controller, DeviceLabel, DeviceTypes, Devices,
+    DiskDevice, Machine, NicDevice, PciAddress, UsbModel,
 };
 use crate::config::{DISKS_MAX, NICS_MAX};
 use crate::ids::{DiskUuid, NicUuid};
@@ -48,6 +48,7 @@ pub struct Buses {
     pub n_disk_positions: usize,
     /// How many NICs of this type a guest can have.
     pub n_nic_positions: usize,
+    pub types: DeviceTypes,
 }
 
 impl Buses {
@@ -60,6 +61,7 @@ impl Buses {
             has_pci_nics: params.nic_type != NicType::Ne2kIsa,
             n_disk_positions: DISKS_MAX as usize,
             n_nic_positions: NICS_MAX,
+            types: DeviceTypes::new(params),
         }
     }
 }
@@ -70,18 +72,24 @@ impl Machine {
     /// A device keeps its address unless `buses` lack it or an earlier device in the list has it
     /// too. A PCI device is left without an address if none is free.
     pub fn place(&mut self, buses: &Buses, disks: &[DiskUuid], nics: &[NicUuid]) {
-        let old = std::mem::take(&mut self.devices);
+        let mut old = std::mem::take(&mut self.devices);
+        forget_overruled_choices(&mut old, self.board.imported_types, buses.types);
         let old_disks: Vec<_> =
             disks.iter().map(|id| old.disks.get(id).map(|disk| disk.attachment)).collect();
         let old_nics: Vec<_> =
             nics.iter().map(|id| old.nics.get(id).map(|nic| nic.attachment)).collect();
-        let mut new_disks = assign_positions(&old_disks, buses.n_disk_positions);
-        let mut new_nics = assign_positions(&old_nics, buses.n_nic_positions);
+        let has_port = |index: usize| old.disks[&disks[index]].port.is_some();
+        let mut new_disks = assign_positions(&old_disks, |index, position| {
+            position < buses.n_disk_positions || has_port(index)
+        });
+        let mut new_nics =
+            assign_positions(&old_nics, |_, position| position < buses.n_nic_positions);
+        let is_pci = |id| old.disks.get(id).map_or(buses.has_pci_disks, |disk| disk.is_pci(buses));
 
         // All known devices claim their addresses before any new one gets a free address.
         let mut pci = PciAddresses::new(&self.board, buses.first_slot);
-        for disk in &mut new_disks {
-            disk.pci = disk.pci.filter(|address| buses.has_pci_disks && pci.claim(*address));
+        for (id, disk) in disks.iter().zip(&mut new_disks) {
+            disk.pci = disk.pci.filter(|address| is_pci(id) && pci.claim(*address));
         }
         for nic in &mut new_nics {
             nic.pci = nic.pci.filter(|address| buses.has_pci_nics && pci.claim(*address));
@@ -92,7 +100,7 @@ impl Machine {
         }
         let follows_ganeti = self.board.follows_ganeti;
         for (id, mut attachment) in disks.iter().zip(new_disks) {
-            if buses.has_pci_disks && attachment.pci.is_none() {
+            if is_pci(id) && attachment.pci.is_none() {
                 let usual = usual_disk_slot(buses, attachment.position);
                 attachment.pci = pci.claim_free(usual.filter(|_| !follows_ganeti));
             }
@@ -110,6 +118,21 @@ impl Machine {
             let device = old.nics.get(id).copied().unwrap_or_default();
             self.devices.nics.insert(*id, NicDevice { attachment, ..device });
         }
+    }
+}
+
+/// An operator who changes `disk_type` or `nic_type` means all disks or NICs.
+fn forget_overruled_choices(
+    devices: &mut Devices,
+    imported: Option<DeviceTypes>,
+    now: DeviceTypes,
+) {
+    let disk_types = |types: DeviceTypes| (types.disk, types.scsi_controller);
+    if imported.map(disk_types) != Some(disk_types(now)) {
+        devices.disks.values_mut().for_each(|disk| disk.port = None);
+    }
+    if imported.map(|types| types.nic) != Some(now.nic) {
+        devices.nics.values_mut().for_each(|nic| nic.model = None);
     }
 }
 
@@ -152,13 +175,17 @@ fn place_controllers(board: &mut Board, pci: &mut PciAddresses) {
 }
 
 /// Keeps the valid positions, and gives the other devices the lowest free ones. At most one device
-/// boots: the one that did before, or else the first one if it is new.
-fn assign_positions(old: &[Option<Attachment>], n_positions: usize) -> Vec<Attachment> {
+/// boots: the one that did before, or else the first one if it is new. `is_valid` gets the index
+/// of a device and its position.
+fn assign_positions(
+    old: &[Option<Attachment>],
+    is_valid: impl Fn(usize, usize) -> bool,
+) -> Vec<Attachment> {
     let mut taken = BTreeSet::new();
     let mut kept = Vec::new();
-    for attachment in old {
+    for (index, attachment) in old.iter().enumerate() {
         let position = attachment.map(|attachment| attachment.position);
-        let position = position.filter(|position| (*position as usize) < n_positions);
+        let position = position.filter(|position| is_valid(index, *position as usize));
         kept.push(position.filter(|position| taken.insert(*position)));
     }
     let booted = old.iter().position(|known| known.is_some_and(|known| known.boots));

@@ -2,7 +2,7 @@
 
 use super::PciAddress::{Bridged, Slot};
 use super::*;
-use crate::params::{DiskType, KvmParams};
+use crate::params::{DiskType, KvmParams, NicType};
 
 fn disk(number: u128) -> DiskUuid {
     DiskUuid(Uuid::from_u128(number << 96))
@@ -203,4 +203,35 @@ fn a_serial_number_cannot_add_an_option_of_qemu() {
     for text in ["", "a,drive=b", "a b", &"a".repeat(37)] {
         assert!(parse(text).is_err(), "{text}");
     }
+}
+
+/// A machine whose disk is on SATA, and whose NIC is an e1000.
+fn imported(params: &KvmParams) -> Machine {
+    let mut machine = Machine::default();
+    machine.board.imported_types = Some(DeviceTypes::new(params));
+    let port = Some(DiskPort::Sata { port: 2 });
+    let attachment = Attachment { position: 15, ..Attachment::default() };
+    machine.devices.disks.insert(disk(1), DiskDevice { attachment, port, ..DiskDevice::default() });
+    let model = Some(NicType::E1000);
+    machine.devices.nics.insert(nic(1), NicDevice { model, ..NicDevice::default() });
+    machine
+}
+
+#[test]
+fn an_imported_disk_keeps_its_port_and_a_new_one_follows_disk_type() {
+    let params = KvmParams::default();
+    let mut machine = imported(&params);
+    place(&mut machine, &params, &[1, 2], &[1]);
+    let disks = machine.devices.disks.values().map(DiskDevice::describe_address);
+    assert_eq!(disks.collect::<Vec<_>>(), ["SATA 2", "slot 12"]);
+    assert_eq!(addresses(&machine), [12, 28].map(Slot));
+}
+
+#[test]
+fn another_disk_type_moves_imported_disks_but_leaves_the_nics() {
+    let mut machine = imported(&KvmParams::default());
+    let scsi = KvmParams { disk_type: DiskType::ScsiHd, ..KvmParams::default() };
+    place(&mut machine, &scsi, &[1], &[1]);
+    assert_eq!(machine.devices.disks[&disk(1)].port, None);
+    assert_eq!(machine.devices.nics[&nic(1)].model, Some(NicType::E1000));
 }
