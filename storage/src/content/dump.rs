@@ -9,13 +9,14 @@
 //! All calls block their thread.
 
 use std::fs::File;
-use std::io::{self, Read, Take, Write};
+use std::io::{self, Read, Seek, SeekFrom, Take, Write};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use crc32fast::Hasher;
+use gantry_host::fs::sparse;
 use gantry_host::{BulkWriter, stall};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
@@ -51,6 +52,8 @@ pub struct DumpReader {
     checksum: Option<Hasher>,
     compression: u8,
     n_bytes: u64,
+    /// The range of a regular file in which its data next lie.
+    next_data: Range<u64>,
 }
 
 impl DumpReader {
@@ -63,6 +66,7 @@ impl DumpReader {
             checksum: Some(Hasher::new()),
             compression,
             n_bytes: 0,
+            next_data: 0..0,
         }
     }
 
@@ -72,12 +76,38 @@ impl DumpReader {
         self.n_bytes
     }
 
+    /// Skips the next chunk if it is a hole. Reading those of a large disk would take minutes.
+    fn skip_hole(&mut self) -> io::Result<bool> {
+        let limit = self.source.limit();
+        let file = self.source.get_mut();
+        let metadata = file.metadata()?;
+        if !metadata.is_file() || limit < CHUNK_BYTES as u64 {
+            return Ok(false);
+        }
+        let start = file.stream_position()?;
+        let end = start + CHUNK_BYTES as u64;
+        if start >= self.next_data.end {
+            let length = metadata.len();
+            self.next_data = sparse::find_next_data(file, start)?.unwrap_or(length..length);
+        }
+        let is_hole = end <= self.next_data.start;
+        file.seek(SeekFrom::Start(if is_hole { end } else { start }))?;
+        if is_hole {
+            self.source.set_limit(limit - CHUNK_BYTES as u64);
+        }
+        Ok(is_hole)
+    }
+
     /// Returns the next frame, or `None` after the last one.
     pub fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
         let Some(mut sum) = self.checksum.take() else { return Ok(None) };
         let mut frame = Vec::with_capacity(HEADER_BYTES + CHUNK_BYTES);
         frame.resize(HEADER_BYTES, 0);
-        let length = self.source.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut frame)?;
+        let length = if self.skip_hole()? {
+            CHUNK_BYTES
+        } else {
+            self.source.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut frame)?
+        };
         stall::report_progress();
         self.n_bytes += length as u64;
         if length == 0 {
@@ -229,7 +259,7 @@ impl DumpWriter {
     fn verify(&self) -> io::Result<()> {
         // `self.file` may be open for writing only.
         let file = File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
-        gantry_host::fs::sparse::drop_cache(&file)?;
+        sparse::drop_cache(&file)?;
         let mut sum = Hasher::new();
         let mut buffer = vec![0; CHUNK_BYTES];
         for range in &self.stored_ranges {
@@ -265,8 +295,6 @@ impl DumpWriter {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Seek;
-
     use super::*;
 
     fn file_with(content: &[u8]) -> File {
@@ -283,6 +311,26 @@ mod tests {
     fn stream(compression: u8) -> Vec<u8> {
         let mut reader = DumpReader::new(file_with(&content()), u64::MAX, compression);
         std::iter::from_fn(|| reader.next_frame().expect("reads")).collect::<Vec<_>>().concat()
+    }
+
+    #[test]
+    fn holes_give_the_same_frames_as_zeros() {
+        let sparse = file_with(&[]);
+        let length = 6 * CHUNK_BYTES + 5;
+        sparse.set_len(length as u64).expect("extended");
+        let mut dense = vec![0; length];
+        for offset in [2 * CHUNK_BYTES - 1, 3 * CHUNK_BYTES] {
+            sparse.write_all_at(&[1], offset as u64).expect("written");
+            dense[offset] = 1;
+        }
+        for bytes_max in [u64::MAX, 5 * CHUNK_BYTES as u64 - 1] {
+            let frames = |mut file: File| {
+                file.rewind().expect("rewound");
+                let mut reader = DumpReader::new(file, bytes_max, 0);
+                std::iter::from_fn(|| reader.next_frame().expect("reads")).collect::<Vec<_>>()
+            };
+            assert!(frames(sparse.try_clone().expect("cloned")) == frames(file_with(&dense)));
+        }
     }
 
     fn write_stream(stream: &[u8], old: &[u8], target: DumpTarget) -> io::Result<Vec<u8>> {
