@@ -104,7 +104,8 @@ impl<'a> BulkWriter<'a> {
         self.fill(range, source)
     }
 
-    pub(crate) fn fill(&self, range: Range<u64>, mut source: impl Read) -> io::Result<()> {
+    /// Writes the next bytes of `source` to a range.
+    pub fn fill(&self, range: Range<u64>, mut source: impl Read) -> io::Result<()> {
         let mut file = self.file;
         file.seek(SeekFrom::Start(range.start))?;
         chunks(range).try_for_each(|chunk| {

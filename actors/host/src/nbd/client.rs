@@ -85,7 +85,14 @@ impl NbdClient {
     /// An I/O error if the connection fails, or if the server violates the protocol or does not
     /// offer the export or the bitmap.
     pub fn connect(socket: &Path, export: &str, bitmap: Option<&str>) -> io::Result<Self> {
-        let stream = UnixStream::connect(socket)?;
+        Self::negotiate(UnixStream::connect(socket)?, export, bitmap)
+    }
+
+    /// Like [`Self::connect`], on a socket that is already connected to the server.
+    ///
+    /// # Errors
+    /// As for [`Self::connect`].
+    pub fn negotiate(stream: UnixStream, export: &str, bitmap: Option<&str>) -> io::Result<Self> {
         stream
             .set_read_timeout(Some(IO_TIMEOUT))
             .and(stream.set_write_timeout(Some(IO_TIMEOUT)))?;
