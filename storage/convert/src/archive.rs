@@ -3,14 +3,14 @@
 use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use tar::{EntryType, Header};
 
 use crate::error::ConvertError;
-use crate::files;
-use crate::gzip::Gzip;
+use crate::{compression, descriptor, files};
 
 /// The maximum number of members. A lower value rejects packages with many translations; a higher
 /// one lets an archive use more inodes.
@@ -52,6 +52,52 @@ enum ArchiveError {
 
 /// Unpacks an archive into an empty directory, and returns the name of its descriptor.
 pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, ConvertError> {
+    let mut descriptors = Vec::new();
+    visit_members(path, &mut |name, size, content| {
+        let reject = |problem: ArchiveError| ConvertError::invalid(path, problem);
+        if dir.join(name).exists() {
+            return Err(reject(ArchiveError::UnsafeMember { name: name.to_owned() }));
+        }
+        let written = files::write_sparse(content, &files::create(&dir.join(name))?);
+        if written.map_err(ConvertError::io("unpack", path))? != size {
+            return Err(reject(ArchiveError::IncompleteMember { name: name.to_owned() }));
+        }
+        descriptors.extend(is_descriptor(name).then(|| name.to_owned()));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    match <[String; 1]>::try_from(descriptors) {
+        Ok([descriptor]) => Ok(descriptor),
+        Err(names) => {
+            Err(ConvertError::invalid(path, ArchiveError::DescriptorCount { found: names.len() }))
+        }
+    }
+}
+
+/// Returns the name and the text of the first descriptor, without unpacking anything.
+pub(crate) fn read_descriptor(path: &Path) -> Result<(String, String), ConvertError> {
+    let mut found = None;
+    visit_members(path, &mut |name, _, content| {
+        if !is_descriptor(name) {
+            io::copy(content, &mut io::sink()).map_err(ConvertError::io("read", path))?;
+            return Ok(ControlFlow::Continue(()));
+        }
+        let text = files::read_text(content, Path::new(name), descriptor::BYTES_MAX)?;
+        found = Some((name.to_owned(), text));
+        Ok(ControlFlow::Break(()))
+    })?;
+    found.ok_or_else(|| ConvertError::invalid(path, ArchiveError::DescriptorCount { found: 0 }))
+}
+
+/// macOS adds a hidden `._` file for each file.
+fn is_descriptor(name: &str) -> bool {
+    name.to_ascii_lowercase().ends_with(".ovf") && !name.starts_with("._")
+}
+
+/// Gets the name, the size in bytes and the content of a member. To continue, it must read it all.
+type Visitor<'a> =
+    &'a mut dyn FnMut(&str, u64, &mut dyn Read) -> Result<ControlFlow<()>, ConvertError>;
+
+fn visit_members(path: &Path, visit: Visitor<'_>) -> Result<(), ConvertError> {
     let failed = ConvertError::io("unpack", path);
     let reject = |problem: ArchiveError| ConvertError::invalid(path, problem);
     // The `tar` crate's errors repeat bytes of the file, so only OS errors are passed on.
@@ -59,15 +105,9 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, ConvertError> {
         Some(_) => failed(error),
         None => reject(ArchiveError::Damaged),
     };
-    let file = File::open(path).map_err(&failed)?;
-    let mut content: Box<dyn Read> = if Gzip::recognizes(&file) {
-        Box::new(Gzip::decompress(file).map_err(&failed)?)
-    } else {
-        Box::new(file)
-    };
+    let mut content = File::open(path).and_then(compression::read_content).map_err(&failed)?;
     let left = Cell::new(HEADER_BYTES_MAX);
     let mut archive = tar::Archive::new(LimitedReader { inner: &mut content, left: &left });
-    let mut descriptors = Vec::new();
     for (index, member) in archive.entries().map_err(damaged)?.enumerate() {
         let mut member = member.map_err(damaged)?;
         if index == MEMBERS_MAX {
@@ -77,26 +117,17 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, ConvertError> {
         let name = name.strip_prefix("./").unwrap_or(&name);
         match member.header().entry_type() {
             EntryType::Directory | EntryType::XGlobalHeader => continue,
-            EntryType::Regular if files::is_plain_name(name) && !dir.join(name).exists() => {}
+            EntryType::Regular if files::is_plain_name(name) => {}
             _ => return Err(reject(ArchiveError::UnsafeMember { name: name.to_owned() })),
         }
         left.set(u64::MAX);
-        let written = files::write_sparse(&mut member, &files::create(&dir.join(name))?);
-        if written.map_err(&failed)? != member.size() {
-            return Err(reject(ArchiveError::IncompleteMember { name: name.to_owned() }));
+        if visit(name, member.size(), &mut member)?.is_break() {
+            return Ok(());
         }
         left.set(HEADER_BYTES_MAX);
-        // macOS adds a hidden `._` file for each file.
-        if name.to_ascii_lowercase().ends_with(".ovf") && !name.starts_with("._") {
-            descriptors.push(name.to_owned());
-        }
     }
     // Gzip verifies its checksum only at the end.
-    io::copy(&mut content.take(HEADER_BYTES_MAX), &mut io::sink()).map_err(&failed)?;
-    match <[String; 1]>::try_from(descriptors) {
-        Ok([descriptor]) => Ok(descriptor),
-        Err(names) => Err(reject(ArchiveError::DescriptorCount { found: names.len() })),
-    }
+    io::copy(&mut content.take(HEADER_BYTES_MAX), &mut io::sink()).map(drop).map_err(&failed)
 }
 
 /// Packs these files of `dir` in this order.

@@ -120,7 +120,7 @@ pub(crate) fn read(config: &ExportConfig) -> Result<Machine, ConfigError> {
         tags: text("tags").unwrap_or_default().split_whitespace().map(str::to_owned).collect(),
         nics: (0..NICS_MAX).map_while(nic).collect(),
         disks: (0..n_disks).map(|index| read_disk(config, index)).collect::<Result<_, _>>()?,
-        changes: Vec::new(),
+        ..Machine::default()
     })
 }
 
@@ -148,6 +148,6 @@ fn read_disk(config: &ExportConfig, index: u64) -> Result<Disk, ConfigError> {
         mode: text("mode"),
         capacity_bytes,
         image: Some(image),
-        content: Vec::new(),
+        ..Disk::default()
     })
 }

@@ -1,7 +1,7 @@
 //! Converts the images of a package to raw dumps, and dumps to images.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek as _, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -11,9 +11,9 @@ use gantry_model::units::MiB;
 use gantry_storage::{ImageFile, ImageProblem, StorageError};
 
 use crate::args::DiskFormat;
+use crate::compression::Filter;
 use crate::error::ConvertError;
 use crate::files;
-use crate::gzip::Gzip;
 use crate::machine::{Disk, Image};
 
 const QEMU_IMG: &str = "/usr/bin/qemu-img";
@@ -21,7 +21,7 @@ const QEMU_IMG: &str = "/usr/bin/qemu-img";
 /// The reason why a disk image of a package is rejected. All sizes are in bytes.
 #[derive(Debug, thiserror::Error)]
 enum ImageError {
-    #[error("it is shorter than its disk of {capacity} bytes; copy the package again")]
+    #[error("it is shorter than its disk of {capacity} bytes; copy it again")]
     ShorterThanDisk { capacity: u64 },
     #[error("it has {found} bytes instead of {listed}; copy the package again")]
     Truncated { found: u64, listed: u64 },
@@ -37,13 +37,8 @@ pub(crate) fn convert_to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u6
     dump.write_all_at(&disk.content, 0).map_err(&failed)?;
     if let Some(image) = &disk.image {
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
-        // Only the length reveals that a raw image is truncated. Capacities are rounded up to MiB.
-        let is_raw = write_raw(image, &file, &dump, path)?;
-        let length = dump.metadata().map_err(&failed)?.len();
-        let capacity = disk.capacity_bytes;
-        if is_raw && image.file_bytes.is_none() && length + MiB(1).bytes() <= capacity {
-            let problem = ImageError::ShorterThanDisk { capacity };
-            return Err(ConvertError::invalid(&image.file, problem));
+        if write_raw(image, &file, &dump, path)? {
+            check_raw_length(image, disk, dump.metadata().map_err(&failed)?.len())?;
         }
     }
     let bytes = dump.metadata().map_err(&failed)?.len().max(disk.capacity_bytes).max(1);
@@ -65,28 +60,63 @@ fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, Convert
     }
     let unpack = || {
         let unpacked = tempfile::tempfile_in(scratch)?;
-        files::write_sparse(&mut Gzip::decompress(file)?, &unpacked).map(|_| unpacked)
+        files::write_sparse(&mut Filter::gunzip(file)?, &unpacked).map(|_| unpacked)
     };
     unpack().map_err(ConvertError::io("decompress", Path::new(&image.file)))
 }
 
 /// Writes the image's content to `dump`. Returns whether the image is raw.
 fn write_raw(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, ConvertError> {
-    // A guest can write the header of any format to its disk, so a raw image is never probed.
-    if image.format == DiskFormat::Raw.uri() {
+    if image.is_raw() {
         return copy(file, dump, path).map(|()| true);
     }
     let is_named_raw = image.file.trim_end_matches(".gz").ends_with(".raw");
     match probe(file).and_then(|probed| probed.convert_to_raw(dump, path)) {
         Ok(()) => Ok(is_named_raw),
         Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path).map(|()| true),
-        Err(StorageError::UnsupportedImage { problem, .. }) => {
-            Err(ConvertError::invalid(&image.file, ImageError::Unfit(problem)))
+        Err(error) => Err(image_error(image, error)),
+    }
+}
+
+fn image_error(image: &Image, error: StorageError) -> ConvertError {
+    match error {
+        StorageError::UnsupportedImage { problem, .. } => {
+            ConvertError::invalid(&image.file, ImageError::Unfit(problem))
         }
-        Err(error) => {
-            Err(ConvertError::Image { file: image.file.clone(), source: Box::new(error) })
+        _ => ConvertError::Image { file: image.file.clone(), source: Box::new(error) },
+    }
+}
+
+/// Returns the size of a disk in bytes, and rejects an image that is unfit as far as its header
+/// and its length show. The size of a compressed image is only known afterwards.
+pub(crate) fn measure(dir: &Path, disk: &Disk) -> Result<u64, ConvertError> {
+    let is_readable = |image: &&Image| !image.is_gzip && image.extents.is_empty();
+    let Some(image) = disk.image.as_ref().filter(is_readable) else {
+        return Ok(disk.capacity_bytes);
+    };
+    let mut file = open_image(dir, image, dir)?;
+    if !image.is_raw() {
+        match probe(&file) {
+            Ok(probed) => return Ok(probed.disk_size().bytes()),
+            Err(error) if image.file.ends_with(".raw") && is_unknown(&error) => {}
+            Err(error) => return Err(image_error(image, error)),
         }
     }
+    let length = file.seek(SeekFrom::End(0));
+    let length = length.map_err(ConvertError::io("read", Path::new(&image.file)))?;
+    check_raw_length(image, disk, length).map(|()| length)
+}
+
+/// Only the length reveals that a raw image is truncated. Capacities are rounded up to MiB.
+fn check_raw_length(image: &Image, disk: &Disk, length: u64) -> Result<(), ConvertError> {
+    let capacity = disk.capacity_bytes;
+    if image.file_bytes.is_none()
+        && disk.firmware().is_none()
+        && length + MiB(1).bytes() <= capacity
+    {
+        return Err(ConvertError::invalid(&image.file, ImageError::ShorterThanDisk { capacity }));
+    }
+    Ok(())
 }
 
 /// Probes the format through the open file, because its path may have been replaced by a symlink.
@@ -148,6 +178,6 @@ pub(crate) fn convert_to_image(
 /// Compresses `file` into a new file at `path`.
 pub(crate) fn compress(file: File, path: &Path) -> Result<(), ConvertError> {
     let packed = files::create(path)?;
-    let written = Gzip::compress(file).and_then(|mut gzip| files::write_sparse(&mut gzip, &packed));
+    let written = Filter::gzip(file).and_then(|mut gzip| files::write_sparse(&mut gzip, &packed));
     written.map(drop).map_err(ConvertError::io("write", path))
 }

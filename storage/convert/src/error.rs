@@ -1,4 +1,4 @@
-//! The error type of OVF conversions.
+//! The error type of conversions.
 
 use std::error::Error;
 use std::io;
@@ -57,6 +57,25 @@ pub enum ConvertError {
         /// The dump's name in the export.
         file: String,
     },
+    /// A command on a Proxmox host has failed, or the connection to it.
+    #[error("cannot {attempt} on {host}: {reason}")]
+    Host {
+        /// The action that failed, as a verb with its object.
+        attempt: String,
+        /// The host as the user has named it.
+        host: String,
+        /// What the command or ssh has printed.
+        reason: String,
+    },
+    /// The guest runs, or its disks do not have all of its state.
+    #[error("{0}")]
+    NotStopped(String),
+    /// The source was written to while it was being copied.
+    #[error("the source has changed during the copy; keep its guest stopped, and import it again")]
+    SourceChanged,
+    /// Another process imports the same source under the same name.
+    #[error("the same import is already running")]
+    Busy,
     /// The result would overwrite an existing file or directory.
     #[error("{path:?} already exists; remove it, or use --name or --output-dir")]
     Exists {
@@ -66,6 +85,24 @@ pub enum ConvertError {
 }
 
 impl ConvertError {
+    /// Whether the same import may succeed later, as after a full disk or a lost connection.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => {
+                source.raw_os_error().is_some() || source.kind() == io::ErrorKind::StorageFull
+            }
+            Self::Image { source, .. } => matches!(**source, StorageError::Io { .. }),
+            Self::Host { .. } | Self::Busy => true,
+            Self::Invalid { .. }
+            | Self::Usage { .. }
+            | Self::Checksum { .. }
+            | Self::NotWholeDisk { .. }
+            | Self::NotStopped(_)
+            | Self::SourceChanged
+            | Self::Exists { .. } => false,
+        }
+    }
+
     pub(crate) fn io(attempt: &'static str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Io { attempt, path: path.to_owned(), source }
     }

@@ -142,6 +142,6 @@ fn write_image(
         file_bytes: Some(files::length(&files::open_in(dir, name)?, name)?),
         format: args.format.uri().to_owned(),
         is_gzip: args.compress,
-        host_path: None,
+        ..Image::default()
     })
 }

@@ -5,11 +5,12 @@ use std::io::{self, Read};
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt};
 use std::path::Path;
 
-use gantry_host::BulkWriter;
+use gantry_host::{BulkWriter, stall};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use rustix::fs::{Mode, OFlags};
 
+use crate::args::DiskFormat;
 use crate::error::ConvertError;
 use crate::machine::Image;
 
@@ -54,6 +55,11 @@ pub(crate) fn open_in(dir: &Path, name: &str) -> Result<File, ConvertError> {
 }
 
 impl Image {
+    /// A guest can write the header of any format to its disk, so such an image is never probed.
+    pub(crate) fn is_raw(&self) -> bool {
+        self.format == DiskFormat::Raw.uri()
+    }
+
     /// Opens the image of a package in `dir`, unless a guest may still be writing to it.
     pub(crate) fn open(&self, dir: &Path) -> Result<File, ConvertError> {
         let file = match &self.host_path {
@@ -86,7 +92,11 @@ pub(crate) fn length(file: &File, name: &str) -> Result<u64, ConvertError> {
     Ok(file.metadata().map_err(ConvertError::io("read", Path::new(name)))?.len())
 }
 
-pub(crate) fn read_text(file: File, path: &Path, bytes_max: usize) -> Result<String, ConvertError> {
+pub(crate) fn read_text(
+    file: impl Read,
+    path: &Path,
+    bytes_max: usize,
+) -> Result<String, ConvertError> {
     let mut bytes = Vec::new();
     file.take(bytes_max as u64 + 1)
         .read_to_end(&mut bytes)
@@ -108,11 +118,24 @@ pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), ConvertError> {
     written.map(drop).map_err(ConvertError::io("write", path))
 }
 
+/// Writes the chunks of `bytes` that are not all zeros.
+pub(crate) fn write_nonzero(to: &BulkWriter<'_>, mut offset: u64, bytes: &[u8]) -> io::Result<()> {
+    static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
+    for chunk in bytes.chunks(CHUNK_BYTES) {
+        if *chunk != ZEROS[..chunk.len()] {
+            to.write(offset, chunk)?;
+        }
+        offset += chunk.len() as u64;
+    }
+    stall::set_write_position(offset);
+    stall::report_progress();
+    Ok(())
+}
+
 /// Fills a new file, with holes for zeros, and returns its length. Fails before the file system
 /// is full.
 pub(crate) fn write_sparse(from: &mut dyn Read, to: &File) -> io::Result<u64> {
     let writer = BulkWriter::sparse(to);
-    let zeros = vec![0; CHUNK_BYTES];
     let mut offset = 0;
     let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     loop {
@@ -121,9 +144,7 @@ pub(crate) fn write_sparse(from: &mut dyn Read, to: &File) -> io::Result<u64> {
         if n_bytes == 0 {
             return to.set_len(offset).map(|()| offset);
         }
-        if chunk != zeros[..n_bytes] {
-            writer.write(offset, &chunk)?;
-        }
+        write_nonzero(&writer, offset, &chunk)?;
         offset += n_bytes as u64;
     }
 }

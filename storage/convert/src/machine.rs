@@ -1,15 +1,18 @@
-//! The description of a virtual machine that an OVF descriptor and a `config.ini` have in common.
+//! The description of a machine that every reader produces, and that becomes a `config.ini`.
 
+use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
 
 use gantry_model::config::exports::{ORIGINAL_NAME_KEY, Section};
 use gantry_model::config::firewall::{AntiSpoof, RuleSetList};
-use gantry_model::config::{DISKS_MAX, MacAddress, NICS_MAX, NicMode};
+use gantry_model::config::{DISKS_MAX, FirmwareDisk, MacAddress, NICS_MAX, NicMode};
 use gantry_model::names::{NameError, is_device_name};
 use gantry_model::opcodes::IpChoice;
 use gantry_model::params::{BackendOverrides, HypervisorKind, ParamError};
 use gantry_model::tags::{TagError, check_tags};
+
+use crate::settings::Settings;
 
 /// The settings of an interface: the key in `config.ini`, and the element in Ganeti's section.
 /// Ganeti ignores the last three.
@@ -52,8 +55,10 @@ pub(crate) struct Machine {
     /// Each has the keys of [`NIC_FIELDS`]. The cluster chooses the values of missing keys.
     pub(crate) nics: Vec<Section>,
     pub(crate) disks: Vec<Disk>,
-    /// What the guest will find changed, as sentences for the operator.
-    pub(crate) changes: Vec<String>,
+    /// For an interface that is on no bridge: the name that the source has for its network.
+    pub(crate) networks: BTreeMap<usize, String>,
+    /// What has become of each setting of the source.
+    pub(crate) report: Settings,
 }
 
 #[derive(Debug, Default)]
@@ -66,6 +71,8 @@ pub(crate) struct Disk {
     pub(crate) image: Option<Image>,
     /// The first bytes of a disk without an image.
     pub(crate) content: Vec<u8>,
+    /// The name that the source has for the storage of the disk.
+    pub(crate) storage: Option<String>,
 }
 
 /// The file with the content of a disk.
@@ -78,6 +85,18 @@ pub(crate) struct Image {
     pub(crate) is_gzip: bool,
     /// Where the image is, if the operator allows that it is not beside the descriptor.
     pub(crate) host_path: Option<PathBuf>,
+    /// If there are any, they have the content one after the other, and `file` only lists them.
+    pub(crate) extents: Vec<Extent>,
+}
+
+/// A part of a VMware disk.
+#[derive(Debug)]
+pub(crate) struct Extent {
+    pub(crate) file: String,
+    /// Where its raw content begins in the file, in bytes. `None` if the file is sparse.
+    pub(crate) offset: Option<u64>,
+    /// In bytes.
+    pub(crate) length: u64,
 }
 
 /// Why a machine cannot become an instance.
@@ -209,6 +228,11 @@ impl Machine {
 }
 
 impl Disk {
+    pub(crate) fn firmware(&self) -> Option<FirmwareDisk> {
+        let mut kinds = [FirmwareDisk::Variables, FirmwareDisk::Tpm].into_iter();
+        kinds.find(|kind| self.name.as_deref() == Some(kind.name()))
+    }
+
     pub(crate) fn check(&self) -> Result<(), DiskError> {
         match (self.name.as_deref(), self.mode.as_deref()) {
             (Some(name), _) if !is_device_name(name) => Err(DiskError::Name(name.to_owned())),

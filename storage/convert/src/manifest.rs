@@ -79,6 +79,7 @@ fn compute_checksum(
     let mut sum = digest::Context::new(algorithm);
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
+        gantry_host::stall::report_progress();
         match file.read(&mut chunk).map_err(ConvertError::io("read", Path::new(name)))? {
             0 => return Ok(HEXLOWER.encode(sum.finish().as_ref())),
             n_bytes => sum.update(&chunk[..n_bytes]),

@@ -193,7 +193,7 @@ fn parse_disks(options: &[String]) -> Result<Vec<Disk>, OptionError> {
         let capacity_bytes = parse_size(pairs.get("size").ok_or(OptionError::NoDiskSize)?)?.bytes();
         let name = pairs.remove("name");
         let mode = pairs.remove("mode");
-        let disk = Disk { name, mode, capacity_bytes, image: None, content: Vec::new() };
+        let disk = Disk { name, mode, capacity_bytes, ..Disk::default() };
         disk.check()?;
         Ok(disk)
     };

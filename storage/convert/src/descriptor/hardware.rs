@@ -124,6 +124,12 @@ impl<'a> Hardware<'a> {
         nics.collect()
     }
 
+    /// The network of each interface that names one.
+    pub(super) fn networks(&self) -> BTreeMap<usize, String> {
+        let names = self.adapters().map(|item| item.text("Connection").to_owned());
+        names.enumerate().filter(|(_, name)| !name.is_empty()).collect()
+    }
+
     /// Sets the parameters that give the guest its devices, and lists those that it will lack.
     pub(super) fn choose_devices(&self, machine: &mut Machine) {
         self.choose_firmware(machine);
@@ -143,10 +149,13 @@ impl<'a> Hardware<'a> {
         for item in others.filter(|item| !item.has_model("vtpm")) {
             let names = ["ElementName", "Caption", "ResourceSubType"].map(|name| item.text(name));
             let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or(item.kind());
-            machine.changes.push(match disk_id(item) {
-                "" => format!("Device {name:?} is left out"),
-                medium => format!("Device {name:?} is left out, with its medium {medium:?}"),
-            });
+            machine.report.lose(
+                "devices",
+                match disk_id(item) {
+                    "" => format!("Device {name:?} is left out"),
+                    medium => format!("Device {name:?} is left out, with its medium {medium:?}"),
+                },
+            );
         }
         if self
             .system
@@ -154,8 +163,8 @@ impl<'a> Hardware<'a> {
             .any(|section| section.child("Property").exists())
         {
             machine
-                .changes
-                .push("The guest gets no OVF properties, so set it up by hand".to_owned());
+                .report
+                .lose("properties", "The guest gets no OVF properties, so set it up by hand");
         }
     }
 
@@ -170,7 +179,7 @@ impl<'a> Hardware<'a> {
             let is_secure =
                 ovirt == "3" || keys.iter().any(|key| self.vmware_setting(key) == Some("true"));
             machine.set_kvm("firmware", if is_secure { "uefi-secure" } else { "uefi" });
-            machine.changes.push("UEFI's boot entries and keys are new".to_owned());
+            machine.report.lose("UEFI variables", "UEFI's boot entries and keys are new");
         }
         let module = self.virtualbox().child("TrustedPlatformModule").attribute("type");
         if module.is_some_and(|kind| kind != "None")
@@ -178,8 +187,8 @@ impl<'a> Hardware<'a> {
         {
             machine.set_kvm("tpm", "True");
             machine
-                .changes
-                .push("The TPM is new, so encrypted disks need their recovery keys".to_owned());
+                .report
+                .lose("TPM", "The TPM is new, so encrypted disks need their recovery keys");
         }
     }
 
@@ -189,25 +198,32 @@ impl<'a> Hardware<'a> {
             drives.iter().filter_map(|drive| self.controller(drive)).collect();
         let Some(first) = controllers.first() else { return };
         let is_sata = first.has_model("ahci");
+        let vmware = [("virtualscsi", "pvscsi"), ("lsilogicsas", "mptsas1068")];
+        let vmware = vmware.into_iter().find(|(model, _)| first.has_model(model));
+        // Debian's OVMF cannot boot from those two.
+        let has_uefi = machine.hv_params.contains_key("firmware");
         if first.has_model("virtio") {
             machine.set_kvm("disk_type", "paravirtual");
         } else if first.has_model("virtioscsi") {
             machine.set_kvm("disk_type", "scsi-hd");
             machine.set_kvm("scsi_controller_type", "virtio-scsi-pci");
+        } else if let Some((_, controller)) = vmware.filter(|_| !has_uefi) {
+            machine.set_kvm("disk_type", "scsi-hd");
+            machine.set_kvm("scsi_controller_type", controller);
         } else if (is_sata || first.kind() == IDE_CONTROLLER) && drives.len() <= IDE_DISKS_MAX {
             machine.set_kvm("disk_type", "ide");
             if is_sata {
                 machine.set_kvm("machine_version", "q35");
             }
         } else {
-            return machine.changes.push(format!(
+            return machine.report.change("disks", format!(
                 "The disks leave their controller {:?}; a guest without virtio drivers needs -H \
                  kvm:disk_type=ide",
                 first.text("ResourceSubType")
             ));
         }
         if controllers.iter().any(|other| other.kind() != first.kind()) {
-            machine.changes.push("All disks are on the controller of the first one".to_owned());
+            machine.report.change("disks", "All disks are on the controller of the first one");
         }
     }
 
@@ -216,6 +232,8 @@ impl<'a> Hardware<'a> {
             ("virtio", "paravirtual"),
             ("virtio-net", "paravirtual"),
             ("e1000", "e1000"),
+            ("e1000e", "e1000e"),
+            ("vmxnet3", "vmxnet3"),
             ("pcnet32", "pcnet"),
         ];
         let Some(first) = self.adapters().next() else { return };
@@ -225,15 +243,16 @@ impl<'a> Hardware<'a> {
         }
         for (index, nic) in self.adapters().enumerate() {
             if chosen.is_none_or(|(model, _)| !nic.has_model(model)) {
-                machine.changes.push(format!(
+                machine.report.change("interfaces", format!(
                     "Interface {index} is no longer a {:?}; a guest without virtio drivers needs \
                      -H kvm:nic_type=e1000",
                     nic.text("ResourceSubType")
                 ));
             }
         }
-        machine.changes.push(
-            "Interfaces that Linux names by their slot, such as ens192, get other names".to_owned(),
+        machine.report.change(
+            "interfaces",
+            "Interfaces that Linux names by their slot, such as ens192, get other names",
         );
     }
 }

@@ -6,6 +6,7 @@ use super::hardware::{Hardware, disk_id};
 use super::{MEMORY, PROCESSOR};
 use crate::element::{self, Element, XmlError};
 use crate::machine::{Disk, Image, Machine, NIC_FIELDS, explicit_value};
+use crate::settings::Settings;
 
 /// The maximum size of a descriptor. One with licenses in many languages has about 1 MiB.
 pub(crate) const BYTES_MAX: usize = 4 << 20;
@@ -68,12 +69,13 @@ pub(crate) fn read(text: &str) -> Result<Machine, DescriptorError> {
     read_sizes(&hardware, &mut machine)?;
     if machine.nics.is_empty() {
         machine.nics = hardware.nics();
+        machine.networks = hardware.networks();
     }
     if machine.hypervisor.is_none() {
         hardware.choose_devices(&mut machine);
     }
 
-    for element in select_disks(envelope.child("DiskSection"), &hardware, &mut machine.changes) {
+    for element in select_disks(envelope.child("DiskSection"), &hardware, &mut machine.report) {
         let id = element.attribute("diskId");
         let disk = read_disk(element, envelope);
         let disk = disk.map_err(|problem| DescriptorError::Disk {
@@ -125,7 +127,7 @@ fn read_ganeti_section(section: Element<'_>) -> Result<Machine, DescriptorError>
 fn select_disks<'a>(
     section: Element<'a>,
     hardware: &Hardware<'a>,
-    changes: &mut Vec<String>,
+    report: &mut Settings,
 ) -> Vec<Element<'a>> {
     let mut unused: Vec<_> = section.children_named("Disk").collect();
     let mut disks = Vec::new();
@@ -136,7 +138,7 @@ fn select_disks<'a>(
         if disk.exists() {
             disks.push(disk);
         } else {
-            changes.push(format!("The drive for {id:?} has no disk"));
+            report.lose("disks", format!("The drive for {id:?} has no disk"));
         }
         unused.retain(|disk| disk.attribute("diskId") != Some(id));
     }
@@ -145,7 +147,7 @@ fn select_disks<'a>(
     }
     for disk in unused.iter().filter(|disk| disk.attribute("fileRef").is_some()) {
         let id = disk.attribute("diskId").unwrap_or_default();
-        changes.push(format!("Disk {id:?} is left out, because it is in no drive"));
+        report.lose("disks", format!("Disk {id:?} is left out, because it is in no drive"));
     }
     // oVirt marks the disk that boots.
     disks.sort_by_key(|disk| disk.attribute("boot") != Some("true"));
@@ -202,7 +204,7 @@ fn read_disk(disk: Element<'_>, envelope: Element<'_>) -> Result<Disk, DiskEleme
         file_bytes: file.attribute("size").and_then(|size| size.parse().ok()),
         format: disk.attribute("format").unwrap_or_default().to_owned(),
         is_gzip,
-        host_path: None,
+        ..Image::default()
     };
     // The capacity may be a variable. Then the image's own size is used.
     Ok(Disk { capacity_bytes: capacity.unwrap_or(0), image: Some(image), ..Disk::default() })

@@ -39,6 +39,10 @@ pub(super) fn read(devices: Element<'_>) -> Result<Board, DomainError> {
             .bridges
             .push(read_bridge(element).filter(|_| has_next_index).ok_or(DomainError::Bridge(bus))?);
     }
+    let is_sata = |controller: &Element<'_>| controller.attribute("type") == Some("sata");
+    // That of q35's chipset is not function 0 of its slot, so it has no address here.
+    let added_sata = devices.children_named("controller").filter(is_sata).find_map(pci_address);
+    board.controllers.extend(added_sata.map(|address| (Controller::Sata, address)));
     for (controller, element) in [
         (Controller::Balloon, devices.child("memballoon")),
         (Controller::Rng, devices.child("rng")),

@@ -2,16 +2,16 @@
 
 use gantry_model::config::exports::Section;
 use gantry_model::config::machine::{
-    Attachment, Board, DeviceLabel, DiskDevice, NicDevice, PciAddress,
+    Attachment, Board, DeviceLabel, DiskDevice, DiskPort, PciAddress,
 };
-use gantry_model::params::NicType;
-use serde_json::json;
+use gantry_model::params::{NicType, ScsiController};
 
 use super::board::{number, pci_address};
 use super::{DomainError, DomainFiles};
 use crate::args::DiskFormat;
 use crate::element::Element;
-use crate::machine::{Disk, IDE_DISKS_MAX, Image, Machine};
+use crate::layout::{Layout, LayoutDisk, LayoutNic, SATA_PORTS};
+use crate::machine::{Disk, Image, Machine};
 
 /// The devices that are taken over elsewhere, or that every instance has.
 #[rustfmt::skip]
@@ -25,33 +25,27 @@ const GRAPHICS_CARD: &str = "The graphics card";
 pub(super) fn read(
     devices: Element<'_>,
     files: &DomainFiles<'_>,
+    layout: &mut Layout,
     machine: &mut Machine,
 ) -> Result<(), DomainError> {
-    let disks: Vec<_> = devices.children().filter(|device| is_hard_disk(*device)).collect();
+    let mut disks: Vec<_> = devices.children().filter(|device| is_hard_disk(*device)).collect();
     // Without an explicit order, the first one boots.
     let boot_order = |disk: Element<'_>| number(disk.child("boot"), "order").unwrap_or(u8::MAX);
-    if let Some(boot_index) = (0..disks.len()).min_by_key(|index| boot_order(disks[*index])) {
-        choose_disk_type(devices, &disks, bus(disks[boot_index]), machine);
+    let boot_index = (0..disks.len()).min_by_key(|index| boot_order(disks[*index]));
+    if let Some(boot_index) = boot_index.filter(|index| *index > 0) {
         // An instance boots from its first disk. Each disk still keeps its place on the bus.
-        let mut ordered: Vec<(u32, Element<'_>)> = (0..).zip(disks.iter().copied()).collect();
-        ordered[..=boot_index].rotate_right(1);
-        if boot_index > 0 {
-            let name = target_name(disks[boot_index]);
-            machine.changes.push(format!("Disk {name:?} boots, so it becomes disk 0"));
-        }
-        for (position, disk) in ordered {
-            let boots = machine.disks.is_empty();
-            read_disk(
-                disk,
-                Attachment { position, pci: pci_address(disk), boots },
-                files,
-                machine,
-            )?;
-        }
+        disks[..=boot_index].rotate_right(1);
+        let name = target_name(disks[0]);
+        machine.report.change("boot order", format!("Disk {name:?} boots, so it becomes disk 0"));
     }
-    let first_model = nic_model(devices.child("interface"));
-    for (position, nic) in (0..).zip(devices.children_named("interface")) {
-        read_nic(nic, position, first_model, machine);
+    if disks.iter().any(|disk| bus(*disk) == "scsi") {
+        layout.scsi_controller = read_scsi_controller(devices, machine);
+    }
+    for disk in disks {
+        read_disk(disk, files, layout, machine)?;
+    }
+    for nic in devices.children_named("interface") {
+        read_nic(nic, layout, machine);
     }
     // Another device may have the slot of the graphics card.
     machine.set_kvm("vga", "none");
@@ -79,11 +73,14 @@ pub(super) fn check_graphics_slot(
     let has_card = machine.hv_params.get("vga").is_some_and(|card| card != "none");
     if has_card && used.contains(&PciAddress::Slot(slot)) {
         machine.set_kvm("vga", "none");
-        machine.changes.retain(|change| !change.starts_with(GRAPHICS_CARD));
-        machine.changes.push(format!(
-            "{GRAPHICS_CARD} is left out, because another device has slot {slot}; use the \
+        machine.report.0.retain(|setting| !setting.detail.starts_with(GRAPHICS_CARD));
+        machine.report.lose(
+            "graphics card",
+            format!(
+                "{GRAPHICS_CARD} is left out, because another device has slot {slot}; use the \
              serial console"
-        ));
+            ),
+        );
     }
 }
 
@@ -98,7 +95,10 @@ pub(super) fn check_boot_device(domain: Element<'_>, machine: &mut Machine) {
         None => domain.child("os").child("boot").attribute("dev").filter(|kind| *kind != "hd"),
     };
     if let Some(kind) = first {
-        machine.changes.push(format!("The guest boots from its disk, and no longer from {kind:?}"));
+        machine.report.change(
+            "boot order",
+            format!("The guest boots from its disk, and no longer from {kind:?}"),
+        );
     }
 }
 
@@ -114,47 +114,48 @@ pub(super) fn target_name(disk: Element<'_>) -> &str {
     disk.child("target").attribute("dev").unwrap_or_default()
 }
 
-/// An instance has one kind of bus for all its disks.
-fn choose_disk_type(
-    devices: Element<'_>,
-    disks: &[Element<'_>],
-    boot_bus: &str,
-    machine: &mut Machine,
-) {
-    let scsi_model = devices.find("controller", "type", Some("scsi")).attribute("model");
-    let (kept_bus, disk_type) = match boot_bus {
-        "ide" | "sata" if disks.len() <= IDE_DISKS_MAX => (boot_bus, "ide"),
-        "scsi" => {
-            let controller = match scsi_model {
-                None | Some("lsilogic") => "lsi",
-                Some("lsisas1078") => "megasas",
-                Some(model) => {
-                    if !model.starts_with("virtio") {
-                        machine
-                            .changes
-                            .push(format!("The controller {model:?} becomes virtio-scsi"));
-                    }
-                    "virtio-scsi-pci"
-                }
-            };
-            machine.set_kvm("scsi_controller_type", controller);
-            (boot_bus, "scsi-hd")
+fn read_scsi_controller(devices: Element<'_>, machine: &mut Machine) -> ScsiController {
+    match devices.find("controller", "type", Some("scsi")).attribute("model") {
+        None | Some("lsilogic") => ScsiController::Lsi,
+        Some("lsisas1068") => ScsiController::Mptsas1068,
+        Some("lsisas1078") => ScsiController::Megasas,
+        Some("vmpvscsi") => ScsiController::Pvscsi,
+        Some(model) => {
+            if !model.starts_with("virtio") {
+                let detail = format!("The controller {model:?} becomes virtio-scsi");
+                machine.report.change("SCSI controller", detail);
+            }
+            ScsiController::VirtioScsiPci
         }
-        _ => ("virtio", "paravirtual"),
+    }
+}
+
+/// Returns `None` if the disk is on a controller that an instance lacks.
+fn find_port(disk: Element<'_>, layout: &Layout) -> Option<DiskPort> {
+    let [controller, channel, target, unit] = ["controller", "bus", "target", "unit"]
+        .map(|part| number(disk.child("address"), part).unwrap_or(0));
+    // The first SATA controller of q35 is that of its chipset.
+    let added_sata = u8::from(layout.is_q35);
+    let port = match (bus(disk), controller) {
+        ("virtio", _) => return Some(DiskPort::Virtio),
+        ("ide", 0) if channel < 2 && unit < 2 => DiskPort::Ide { bus: channel, unit },
+        ("sata", 0) if layout.is_q35 && unit < SATA_PORTS => DiskPort::Ide { bus: unit, unit: 0 },
+        ("sata", _) if controller == added_sata && unit < SATA_PORTS => {
+            DiskPort::Sata { port: unit }
+        }
+        ("scsi", 0) if layout.scsi_controller == ScsiController::Lsi => {
+            DiskPort::Scsi { target: unit, lun: 0 }
+        }
+        ("scsi", 0) => DiskPort::Scsi { target, lun: unit },
+        _ => return None,
     };
-    machine.set_kvm("disk_type", disk_type);
-    for disk in disks.iter().filter(|disk| bus(**disk) != kept_bus) {
-        machine.changes.push(format!("Disk {:?} moves to the {kept_bus} bus", target_name(*disk)));
-    }
-    if kept_bus != "virtio" {
-        machine.changes.push("The links in /dev/disk/by-path may change".to_owned());
-    }
+    Some(port).filter(|port| layout.is_free(*port))
 }
 
 fn read_disk(
     disk: Element<'_>,
-    attachment: Attachment,
     files: &DomainFiles<'_>,
+    layout: &mut Layout,
     machine: &mut Machine,
 ) -> Result<(), DomainError> {
     let name = target_name(disk);
@@ -166,25 +167,36 @@ fn read_disk(
         None | Some("raw") => DiskFormat::Raw.uri(),
         Some(other) => other,
     };
-    machine.disks.push(Disk {
-        image: Some(Image { format: format.to_owned(), ..files.locate(path) }),
-        ..Disk::default()
-    });
+    let image = Image { format: format.to_owned(), ..files.locate(path) };
 
+    let port = find_port(disk, layout);
+    if port.is_none() {
+        let detail = format!("Disk {name:?} moves to the bus of disk 0, and loses its controller");
+        machine.report.change("disks", detail);
+    }
+    let wwn = u64::from_str_radix(disk.text("wwn").trim_start_matches("0x"), 16).ok();
     let serial = DeviceLabel::try_from(disk.text("serial").to_owned()).ok();
-    let lost = ["readonly", "wwn", "iotune", "shareable", "blockio"]
+    let lost = ["readonly", "iotune", "shareable", "blockio"]
         .into_iter()
         .chain(serial.is_none().then_some("serial"));
     for setting in lost.filter(|setting| disk.child(setting).exists()) {
-        machine.changes.push(format!("Disk {name:?} loses its setting {setting:?}"));
+        machine.report.lose("disks", format!("Disk {name:?} loses its setting {setting:?}"));
     }
     // Without a serial number, libvirt's name for the drive is in the guest's /dev/disk/by-id.
     let address = ["controller", "bus", "target", "unit"]
         .map(|part| disk.child("address").attribute(part).unwrap_or("0"));
     let device_id = DeviceLabel::try_from(format!("drive-scsi{}", address.join("-"))).ok();
     let device_id = device_id.filter(|_| bus(disk) == "scsi" && serial.is_none());
-    let device = DiskDevice { attachment, serial, device_id };
-    machine.stored.insert(format!("disk{}", machine.disks.len() - 1), json!(device).to_string());
+    let device = DiskDevice {
+        attachment: Attachment { pci: pci_address(disk), ..Attachment::default() },
+        is_ssd: disk.child("target").attribute("rotation_rate") == Some("1"),
+        serial,
+        device_id,
+        port,
+        wwn,
+    };
+    let disk = Disk { image: Some(image), ..Disk::default() };
+    layout.disks.push(LayoutDisk { key: name.to_owned(), disk, device });
     Ok(())
 }
 
@@ -195,14 +207,14 @@ fn nic_model(nic: Element<'_>) -> &str {
     }
 }
 
-/// An instance has one model for all its interfaces.
-fn read_nic(nic: Element<'_>, position: u32, first_model: &str, machine: &mut Machine) {
+fn read_nic(nic: Element<'_>, layout: &mut Layout, machine: &mut Machine) {
+    let position = layout.nics.len();
     // A guest that needs an emulated card has no virtio drivers.
-    let nic_type = NicType::from_name(first_model).unwrap_or(NicType::E1000).as_str();
-    machine.set_kvm("nic_type", nic_type);
-    let mut note = |text: &str| machine.changes.push(format!("Interface {position} {text}"));
-    if nic_model(nic) != nic_type {
-        note(&format!("changes from {:?} to {nic_type}", nic_model(nic)));
+    let model = NicType::from_name(nic_model(nic)).unwrap_or(NicType::E1000);
+    let mut note =
+        |text: &str| machine.report.change("interfaces", format!("Interface {position} {text}"));
+    if nic_model(nic) != model.as_str() {
+        note(&format!("changes from {:?} to {model}", nic_model(nic)));
     }
     let pci = pci_address(nic);
     if pci.is_none() || nic.child("acpi").exists() {
@@ -215,7 +227,7 @@ fn read_nic(nic: Element<'_>, position: u32, first_model: &str, machine: &mut Ma
     }
     let link = nic.child("source").attribute("bridge");
     if link.is_none() {
-        note("is connected to the cluster's default link");
+        note("is on no bridge, so by default it is connected to the cluster's default link");
     }
     let is_switch = nic.child("virtualport").attribute("type") == Some("openvswitch");
     let vlans = read_vlans(nic.child("vlan"));
@@ -228,10 +240,9 @@ fn read_nic(nic: Element<'_>, position: u32, first_model: &str, machine: &mut Ma
     ] {
         fields.extend(value.map(|value| (key.to_owned(), value.to_owned())));
     }
-    machine.nics.push(fields);
-    let attachment = Attachment { position, pci, boots: position == 0 };
-    let device = NicDevice { attachment, ..NicDevice::default() };
-    machine.stored.insert(format!("nic{position}"), json!(device).to_string());
+    let network = nic.child("source").attribute("network").filter(|_| link.is_none());
+    machine.networks.extend(network.map(|name| (position, name.to_owned())));
+    layout.nics.push(LayoutNic { fields, model, pci });
 }
 
 /// Returns `.UNTAGGED:TAGGED:TAGGED`.
@@ -255,18 +266,26 @@ fn read_other_device(device: Element<'_>, machine: &mut Machine) {
         "video" => {
             machine.set_kvm("vga", "std");
             if model != "vga" {
-                machine.changes.push(format!("{GRAPHICS_CARD} {model:?} becomes a plain VGA"));
+                machine.report.change(
+                    "graphics card",
+                    format!("{GRAPHICS_CARD} {model:?} becomes a plain VGA"),
+                );
             }
         }
         "graphics" => {
-            machine.changes.push("The display has the cluster's address and password".to_owned());
+            machine.report.change("display", "The display has the cluster's address and password");
         }
         name => {
             let name = device.attribute("device").unwrap_or(name);
-            machine.changes.push(match device.child("source").attribute("file") {
-                Some(medium) => format!("Device {name:?} is left out, with its medium {medium:?}"),
-                None => format!("Device {name:?} is left out"),
-            });
+            machine.report.lose(
+                "devices",
+                match device.child("source").attribute("file") {
+                    Some(medium) => {
+                        format!("Device {name:?} is left out, with its medium {medium:?}")
+                    }
+                    None => format!("Device {name:?} is left out"),
+                },
+            );
         }
     }
 }

@@ -1,19 +1,23 @@
 //! Turns a domain's UEFI variables and TPM state into the disks on which an instance keeps them.
 
-use gantry_model::config::{FIRMWARE_DISK_SIZE, FirmwareDisk};
+use gantry_model::config::FirmwareDisk;
 
 use super::{DomainError, DomainFiles};
 use crate::element::Element;
+use crate::firmware;
 use crate::machine::{Disk, Machine};
-
-/// The size of the variables of OVMF's 4 MiB builds, which the nodes run.
-const VARIABLES_BYTES: usize = 540_672;
 
 /// swtpm's format for a single file begins with a magic number, its version and a padding byte.
 const TPM_SIGNATURE: &[u8] = b"nilmptws\x01\x00";
 
 /// The header also has its own size and a table of 15 states, of which the first is permanent.
 const TPM_HEADER_BYTES: u16 = 192;
+
+pub(super) fn has_uefi(domain: Element<'_>) -> bool {
+    let os = domain.child("os");
+    os.attribute("firmware") == Some("efi")
+        || os.child("loader").attribute("type") == Some("pflash")
+}
 
 pub(super) fn read(
     domain: Element<'_>,
@@ -25,12 +29,10 @@ pub(super) fn read(
     machine.set_kvm("kernel_path", "");
     if os.child("kernel").exists() {
         machine
-            .changes
-            .push("The host's kernel is left out; -H kvm:kernel_path names one".to_owned());
+            .report
+            .lose("kernel", "The host's kernel is left out; -H kvm:kernel_path names one");
     }
-    if os.attribute("firmware") == Some("efi")
-        || os.child("loader").attribute("type") == Some("pflash")
-    {
+    if has_uefi(domain) {
         read_uefi(domain, files, machine)?;
     } else {
         machine.set_kvm("firmware", "bios");
@@ -60,17 +62,18 @@ fn read_uefi(
     };
     machine.set_kvm("firmware", if is_secure { "uefi-secure" } else { "uefi" });
 
-    let reason = match files.read_state(path)? {
-        Some(variables) if variables.len() == VARIABLES_BYTES => {
+    let reason = match files.read_state(path)?.map(|bytes| firmware::adapt_variables(&bytes)) {
+        Some(Some(variables)) => {
             add_disk(FirmwareDisk::Variables, variables, machine);
             return Ok(());
         }
-        Some(_) => "is not a raw store of OVMF's 4 MiB build",
+        Some(None) => "is not a raw store of OVMF",
         None => "was not found",
     };
-    machine
-        .changes
-        .push(format!("UEFI's boot entries and keys are new, because {path:?} {reason}"));
+    machine.report.lose(
+        "UEFI variables",
+        format!("UEFI's boot entries and keys are new, because {path:?} {reason}"),
+    );
     Ok(())
 }
 
@@ -81,7 +84,7 @@ fn read_tpm(
 ) -> Result<(), DomainError> {
     machine.set_kvm("tpm", "True");
     if domain.child("devices").child("tpm").attribute("model") == Some("tpm-crb") {
-        machine.changes.push("The TPM's interface changes from CRB to TIS".to_owned());
+        machine.report.change("TPM", "The TPM's interface changes from CRB to TIS");
     }
     let backend = domain.child("devices").child("tpm").child("backend");
     let default = format!("/var/lib/libvirt/swtpm/{}/tpm2", domain.text("uuid"));
@@ -100,7 +103,7 @@ fn read_tpm(
     } else {
         format!("The TPM is new, because {path:?} was not found")
     };
-    machine.changes.push(format!("{change}; encrypted disks may need their recovery keys"));
+    machine.report.change("TPM", format!("{change}; encrypted disks may need their recovery keys"));
     Ok(())
 }
 
@@ -117,10 +120,5 @@ fn wrap_tpm_state(permanent: &[u8]) -> Vec<u8> {
 }
 
 fn add_disk(kind: FirmwareDisk, content: Vec<u8>, machine: &mut Machine) {
-    machine.disks.push(Disk {
-        name: Some(kind.name().to_owned()),
-        capacity_bytes: FIRMWARE_DISK_SIZE.bytes(),
-        content,
-        ..Disk::default()
-    });
+    machine.disks.push(Disk { content, ..firmware::disk(kind) });
 }

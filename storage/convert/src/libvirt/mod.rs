@@ -9,12 +9,13 @@ mod paths;
 mod tuning;
 
 use gantry_model::config::machine::InvalidMachine;
+use gantry_model::params::ScsiController;
 use gantry_model::units::MiB;
 pub(crate) use paths::DomainFiles;
-use serde_json::json;
 
 use crate::descriptor::{InvalidSize, parse_size};
 use crate::element::{self, Element, XmlError};
+use crate::layout::Layout;
 use crate::machine::Machine;
 
 /// The children of `domain` that are taken over, or that mean nothing to the guest.
@@ -71,19 +72,30 @@ pub(crate) fn read(text: &str, files: &DomainFiles<'_>) -> Result<Machine, Domai
     let board = board::read(domain.child("devices"))?;
     if model.contains("q35") && board.bridges.is_empty() {
         machine
-            .changes
-            .push("Devices move behind a bridge, so interfaces get other names".to_owned());
+            .report
+            .change("interfaces", "Devices move behind a bridge, so interfaces get other names");
     }
-    machine.stored.insert("board".to_owned(), json!(board).to_string());
-    devices::read(domain.child("devices"), files, &mut machine)?;
     let is_q35 = model.contains("q35");
-    devices::check_graphics_slot(domain.child("devices"), &board, is_q35, &mut machine);
+    let mut layout = Layout {
+        board,
+        is_q35,
+        has_uefi: firmware::has_uefi(domain),
+        scsi_controller: ScsiController::VirtioScsiPci,
+        disks: Vec::new(),
+        nics: Vec::new(),
+    };
+    devices::read(domain.child("devices"), files, &mut layout, &mut machine)?;
+    devices::check_graphics_slot(domain.child("devices"), &layout.board, is_q35, &mut machine);
+    layout.make_bootable(&mut machine);
+    layout.apply(&mut machine);
     devices::check_boot_device(domain, &mut machine);
     firmware::read(domain, files, &mut machine)?;
     tuning::read(domain, &mut machine);
 
     for other in domain.children().filter(|child| !KNOWN_SETTINGS.contains(&child.name())) {
-        machine.changes.push(format!("The setting {:?} is left out", other.name()));
+        machine
+            .report
+            .lose("other settings", format!("The setting {:?} is left out", other.name()));
     }
     Ok(machine)
 }
@@ -96,7 +108,7 @@ fn read_model(model: &str, machine: &mut Machine) {
     }
     let family = if model.contains("q35") { "q35" } else { "pc" };
     machine.set_kvm("machine_version", family);
-    machine.changes.push(format!("The machine type {model:?} becomes {family}"));
+    machine.report.change("machine type", format!("The machine type {model:?} becomes {family}"));
 }
 
 fn read_memory(domain: Element<'_>, machine: &mut Machine) -> Result<(), DomainError> {
@@ -122,8 +134,8 @@ fn read_processors(domain: Element<'_>, machine: &mut Machine) {
     // The topology also counts the processors that are not plugged in.
     if has_unplugged && !has_acpi {
         machine
-            .changes
-            .push("The CPUs that are not plugged in, and their topology, are left out".to_owned());
+            .report
+            .lose("CPUs", "The CPUs that are not plugged in, and their topology, are left out");
     } else {
         for level in ["sockets", "cores", "threads"] {
             if let Some(count) = cpu.child("topology").attribute(level) {
@@ -137,10 +149,10 @@ fn read_processors(domain: Element<'_>, machine: &mut Machine) {
         (None | Some("custom"), model) if !cpu.child("feature").exists() => {
             machine.set_kvm("cpu_type", model);
         }
-        _ => machine.changes.push("The CPU model becomes the cluster's default".to_owned()),
+        _ => machine.report.change("CPU model", "The CPU model becomes the cluster's default"),
     }
     if cpu.child("numa").exists() {
-        machine.changes.push("The NUMA nodes are left out".to_owned());
+        machine.report.lose("NUMA", "The NUMA nodes are left out");
     }
     let features = domain.child("features");
     machine.set_kvm("acpi", &has_acpi.to_string());

@@ -24,20 +24,24 @@ pub(super) fn read(domain: Element<'_>, machine: &mut Machine) {
     for input in devices.children_named("input") {
         if input.attribute("bus").is_some_and(|bus| bus != "ps2") {
             let kind = input.attribute("type").unwrap_or_default();
-            machine.changes.push(format!("The input device {kind:?} is left out; see usb_mouse"));
+            machine
+                .report
+                .lose("devices", format!("The input device {kind:?} is left out; see usb_mouse"));
         }
     }
     if devices.children_named("serial").count() > 1 {
-        machine.changes.push("Only the first serial port is kept".to_owned());
+        machine.report.lose("serial ports", "Only the first serial port is kept");
     }
     if devices.child("memballoon").attribute("model") == Some("none") {
-        machine.changes.push("The guest gets a memory balloon".to_owned());
+        machine.report.change("balloon", "The guest gets a memory balloon");
     }
     for (parent, known) in [("os", KNOWN_OS), ("features", KNOWN_FEATURES), ("clock", &[])] {
         let mut names: Vec<_> = domain.child(parent).children().map(Element::name).collect();
         names.dedup();
         for name in names.into_iter().filter(|name| !known.contains(name)) {
-            machine.changes.push(format!("The setting {name:?} of {parent:?} is left out"));
+            machine
+                .report
+                .lose("other settings", format!("The setting {name:?} of {parent:?} is left out"));
         }
     }
 }
@@ -54,7 +58,9 @@ fn read_life_cycle(domain: Element<'_>, machine: &mut Machine) {
             _ => false,
         };
         if !is_kept {
-            machine.changes.push(format!("The action {action:?} of {event:?} is left out"));
+            machine
+                .report
+                .lose("life cycle", format!("The action {action:?} of {event:?} is left out"));
         }
     }
 }
@@ -75,7 +81,9 @@ fn read_disk_drivers(devices: Element<'_>, machine: &mut Machine) {
         for (disk, value) in disks.iter().zip(values) {
             let Some(value) = value else { continue };
             let name = target_name(*disk);
-            machine.changes.push(format!("Disk {name:?} loses its setting {attribute}={value:?}"));
+            machine
+                .report
+                .lose("disks", format!("Disk {name:?} loses its setting {attribute}={value:?}"));
         }
     }
 }
@@ -98,9 +106,15 @@ fn read_queues(devices: Element<'_>, machine: &mut Machine) {
     let queues: Vec<_> = queues.map(|driver| driver.attribute("queues").unwrap_or("1")).collect();
     let Some(first) = queues.iter().find(|count| **count != "1") else { return };
     let is_valid = first.parse().is_ok_and(|count| (1..=QUEUES_MAX).contains(&count));
+    let is_virtio = |nic: Element<'_>| {
+        nic.child("model").attribute("type").is_some_and(|model| model.starts_with("virtio"))
+    };
+    let is_valid = is_valid && devices.children_named("interface").all(is_virtio);
     if is_valid && queues.iter().all(|count| count == first) {
         machine.set_kvm("virtio_net_queues", first);
     } else {
-        machine.changes.push("The interfaces lose their setting \"queues\"".to_owned());
+        machine
+            .report
+            .lose("interfaces", "The interfaces lose their setting \"queues\"".to_owned());
     }
 }

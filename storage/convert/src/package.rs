@@ -1,4 +1,4 @@
-//! Converts an OVF or OVA package to an export.
+//! Reads an OVF or OVA package or a libvirt domain, and converts it for `gantry ovf import`.
 
 use std::collections::BTreeSet;
 use std::fs::DirBuilder;
@@ -19,7 +19,7 @@ use crate::{Event, EventCallback, archive, config, descriptor, disks, files, man
 
 /// Why a package cannot become an export.
 #[derive(Debug, thiserror::Error)]
-enum ImportError {
+pub(crate) enum ImportError {
     #[error("the name of a package must end in .ovf or .ova, and that of a libvirt domain in .xml")]
     UnknownExtension,
     #[error("{line:?} must not contain control characters")]
@@ -48,7 +48,11 @@ pub(crate) fn run(
     let (dir, ovf) = unpack_and_find_descriptor(&args.package, &staging, report)?;
     let text = files::open_in(&dir, &ovf)?;
     let text = files::read_text(text, Path::new(&ovf), descriptor::BYTES_MAX)?;
-    let mut machine = read_machine(args, &dir, &ovf, &text)?;
+    let mut machine = read_machine(&dir, &ovf, &text, args.host_root.as_deref())?;
+    // The names of domains are seldom host names, so another one does not make this a copy.
+    if let Some(name) = args.name.as_ref().filter(|_| is_domain(&ovf)) {
+        machine.name = name.to_string();
+    }
     let had_disks = !machine.disks.is_empty();
     let changed = find_risky_parameters(&machine);
     options::apply(args, &mut machine)?;
@@ -68,8 +72,8 @@ pub(crate) fn run(
     durable::write(&path, text.as_bytes()).map_err(ConvertError::io("write", &path))?;
     let export = staging.publish(&[machine.name])?;
 
-    for change in machine.changes {
-        report(Event::Change(change));
+    for setting in machine.report.0 {
+        report(Event::Change(setting.detail));
     }
     let mut warn = |text: String| report(Event::Warning(text));
     if had_disks && machine.disks.iter().all(|disk| disk.image.is_none()) {
@@ -88,20 +92,25 @@ pub(crate) fn run(
     Ok(export)
 }
 
-fn read_machine(
-    args: &ImportArgs,
+fn is_domain(file: &str) -> bool {
+    Path::new(file).extension().is_some_and(|extension| extension.eq_ignore_ascii_case("xml"))
+}
+
+/// Reads `text`, which is the content of the descriptor or domain `file` in `dir`.
+pub(crate) fn read_machine(
     dir: &Path,
     file: &str,
     text: &str,
+    host_root: Option<&Path>,
 ) -> Result<Machine, ConvertError> {
-    if !args.package.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("xml")) {
-        if args.host_root.is_some() {
+    if !is_domain(file) {
+        if host_root.is_some() {
             return Err(ConvertError::usage("--host-root", ImportError::NotADomain));
         }
         return descriptor::read(text).map_err(|error| ConvertError::invalid(file, error));
     }
-    let files = DomainFiles { dir, host_root: args.host_root.as_deref() };
-    let mut machine =
+    let files = DomainFiles { dir, host_root };
+    let machine =
         libvirt::read(text, &files).map_err(|error| ConvertError::invalid(file, error))?;
     let mut names = BTreeSet::new();
     let images = machine.disks.iter().filter_map(|disk| disk.image.as_ref());
@@ -110,14 +119,10 @@ fn read_machine(
             return Err(ConvertError::invalid(&image.file, ImportError::NotBesideDomain));
         }
     }
-    // The names of domains are seldom host names, so another one does not make this a copy.
-    if let Some(name) = &args.name {
-        machine.name = name.to_string();
-    }
     Ok(machine)
 }
 
-fn create_dir(path: &Path) -> Result<(), ConvertError> {
+pub(crate) fn create_dir(path: &Path) -> Result<(), ConvertError> {
     DirBuilder::new().mode(0o700).create(path).map_err(ConvertError::io("create", path))
 }
 
@@ -147,7 +152,8 @@ fn unpack_and_find_descriptor(
     }
 }
 
-fn verify(
+/// Checks the files of a package against its manifest, if it has one.
+pub(crate) fn verify(
     dir: &Path,
     ovf: &str,
     machine: &Machine,
@@ -190,7 +196,7 @@ fn write_dumps(
     Ok(())
 }
 
-fn render_config(machine: &Machine) -> Result<String, ImportError> {
+pub(crate) fn render_config(machine: &Machine) -> Result<String, ImportError> {
     let text = config::write(machine).to_text();
     // Ganeti would treat a carriage return as the end of a line.
     let is_unsafe =
