@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use gantry_convert::{ConvertError, Event, OvfCommand};
+use gantry_convert::{ConvertError, Event, Import, ImportOptions, OvfCommand, Source};
 use gantry_model::config::exports::ExportConfig;
 
 #[derive(Parser)]
@@ -17,6 +17,7 @@ pub(crate) struct Fixture {
     root: tempfile::TempDir,
     pub(crate) warnings: Vec<String>,
     pub(crate) changes: Vec<String>,
+    pub(crate) options: ImportOptions,
 }
 
 /// Two MiB, mostly zeros, with a boot signature.
@@ -69,8 +70,12 @@ pub(crate) fn list_names(dir: &Path) -> Vec<String> {
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        let fixture =
-            Self { root: tempfile::tempdir().unwrap(), warnings: Vec::new(), changes: Vec::new() };
+        let fixture = Self {
+            root: tempfile::tempdir().unwrap(),
+            warnings: Vec::new(),
+            changes: Vec::new(),
+            options: ImportOptions::default(),
+        };
         fs::create_dir(fixture.path("in")).unwrap();
         fixture
     }
@@ -115,8 +120,41 @@ impl Fixture {
         gantry_convert::run(&command, &self.path("exports"), &mut |event| match event {
             Event::Warning(text) => self.warnings.push(text),
             Event::Change(text) => self.changes.push(text),
-            Event::Progress(_) => {}
+            Event::Progress(_) | Event::Copied(_) => {}
         })
+    }
+
+    /// Opens a file in `in`, or a guest such as `pve:100`.
+    pub(crate) fn open(&self, source: &str) -> Result<Import, ConvertError> {
+        let path = Source::Path(self.path("in").join(source));
+        let source = if source.contains(':') { source.parse().unwrap() } else { path };
+        Import::open(&source, &self.options, &self.path("exports"))
+    }
+
+    /// Copies the disks, and returns the directory of the export.
+    pub(crate) fn copy(&mut self, import: Import) -> Result<PathBuf, ConvertError> {
+        let export = self.path("exports").join(import.export_name().as_str());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let copied = runtime.block_on(import.copy(|event| {
+            if let Event::Warning(text) | Event::Progress(text) = event {
+                self.warnings.push(text);
+            }
+        }));
+        copied.map(|_| export)
+    }
+
+    pub(crate) fn import(&mut self, source: &str) -> Result<PathBuf, ConvertError> {
+        self.open(source).and_then(|import| self.copy(import))
+    }
+
+    /// Asserts that an import fails with `message`, and leaves no export.
+    #[track_caller]
+    pub(crate) fn assert_import_fails(&mut self, source: &str, message: &str) {
+        let error = self.import(source).expect_err(message);
+        let cause = std::error::Error::source(&error).map(ToString::to_string);
+        let text = format!("{error}: {}", cause.unwrap_or_default());
+        assert!(text.contains(message), "{text}");
+        assert_eq!(self.run_shell("find ../exports -mindepth 1 2>/dev/null || true"), "");
     }
 
     /// Asserts that the command fails with `message` and leaves all files unchanged.

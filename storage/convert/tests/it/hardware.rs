@@ -71,10 +71,10 @@ fn secure_boot_and_the_tpm_are_kept() {
 fn each_device_that_is_left_out_is_named() {
     let hardware = [
         item("", "ResourceType=15 ElementName=cd1 HostResource=ovf:/file/setup"),
-        item("", "ResourceType=10 ResourceSubType=VmxNet3"),
+        item("", "ResourceType=10 ResourceSubType=VmxNet2"),
     ];
     let (_, changes) = import(&hardware, "");
-    for text in [r#""cd1" is left out, with its medium "setup""#, r#"no longer a "VmxNet3""#] {
+    for text in [r#""cd1" is left out, with its medium "setup""#, r#"no longer a "VmxNet2""#] {
         assert!(changes.contains(text), "{changes}");
     }
 }

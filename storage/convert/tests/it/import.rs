@@ -104,3 +104,14 @@ fn archives_of_tar_are_read() {
         assert!(fs::read(export.join("disk0.raw")).unwrap() == content());
     }
 }
+
+#[test]
+fn an_ova_is_planned_without_unpacking_it_and_then_copied() {
+    let mut fixture = Fixture::with_package();
+    fixture.run_shell("tar cf vm.ova a.vmdk vm.ovf; rm vm.ovf a.vmdk");
+    let import = fixture.open("vm.ova").unwrap();
+    assert!(!fixture.path("exports").exists());
+    let export = fixture.copy(import).unwrap();
+    assert!(fs::read(export.join("disk0.raw")).unwrap() == content());
+    assert!(!export.join("package").exists());
+}

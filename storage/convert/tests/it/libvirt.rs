@@ -38,7 +38,8 @@ fn what_is_not_kept_is_listed() {
 #[test]
 fn the_variables_of_uefi_become_a_disk() {
     let mut fixture = with_domain();
-    let variables = vec![7; 540_672];
+    let mut variables = vec![7; 540_672];
+    variables[0x20..0x2c].copy_from_slice(b"\0\x40\x08\0\0\0\0\0_FVH");
     fixture.write("in/shop.fd", &variables);
     let export = fixture.run(IMPORT).unwrap();
     assert_eq!(read_config(&export).get("instance", "disk1_name"), Some("efivars"));
@@ -83,7 +84,7 @@ fn the_disk_that_boots_comes_first_and_keeps_its_address() {
     assert!(fs::read(export.join("disk0.raw")).unwrap() == vec![9; 1 << 20]);
     let config = read_config(&export);
     let stored = |key| config.get("gantry_machine", key).unwrap();
-    assert!(stored("disk0").contains(r#""pci":{"slot":9},"position":1"#), "{}", stored("disk0"));
+    assert!(stored("disk0").contains(r#""pci":{"slot":9}"#), "{}", stored("disk0"));
     assert!(stored("disk1").contains("root1"));
 }
 
@@ -135,4 +136,20 @@ fn what_an_instance_would_refuse_is_listed_as_lost() {
     for text in ["readonly", "cache=\"unsafe\"", "io=\"native\""] {
         assert!(changes.contains(text), "{text}: {changes}");
     }
+}
+
+#[test]
+fn disks_and_interfaces_keep_buses_and_models_of_their_own() {
+    let mut fixture = with_domain();
+    fixture.write("in/data.img", vec![9; 1 << 20]);
+    let devices = "<disk type='file' device='disk'><source file='/images/data.img'/>\
+        <target dev='sdb' bus='scsi'/><address type='drive' target='2' unit='3'/></disk>\
+        <controller type='scsi' model='virtio-scsi'/>\
+        <interface type='network'><model type='e1000e'/></interface></devices>";
+    fixture.edit("in/shop.xml", "</devices>", devices);
+    let config = read_config(&fixture.run(IMPORT).unwrap());
+    let stored = |key| config.get("gantry_machine", key).unwrap();
+    assert!(stored("disk0").contains(r#""port":"virtio""#), "{}", stored("disk0"));
+    assert!(stored("disk1").contains(r#"{"scsi":{"lun":3,"target":2}}"#), "{}", stored("disk1"));
+    assert!(stored("nic1").contains("e1000e"), "{}", stored("nic1"));
 }
