@@ -18,7 +18,7 @@ fn start(cluster: &Cluster, line: &str, stdin: Option<&Path>) -> Program {
     Program::start(&cluster.dir, &argv, &env, stdin)
 }
 
-fn try_run(cluster: &Cluster, line: &str) -> Output {
+pub(crate) fn try_run(cluster: &Cluster, line: &str) -> Output {
     start(cluster, line, None).wait()
 }
 

@@ -33,6 +33,7 @@ mod guest_death;
 mod guest_start;
 mod guide;
 mod images;
+mod import;
 mod joining;
 mod launch;
 mod leader_death;

@@ -23,6 +23,7 @@ mod firewall;
 mod gateway;
 mod group;
 mod image;
+mod import;
 mod installation;
 mod instance;
 mod job;

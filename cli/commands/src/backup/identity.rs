@@ -7,7 +7,7 @@ enum IdentityChoice {
 }
 
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct IdentityArg {
+pub(crate) struct IdentityArg {
     /// Keep the machine's UUID, disk serial numbers and cloud-init ID, or get new ones
     ///
     /// By default they are kept if the instance keeps its name and the original is not in the
@@ -18,7 +18,7 @@ pub(super) struct IdentityArg {
 
 impl IdentityArg {
     /// The value of the opcode's `keep_identity`.
-    pub(super) fn keeps(&self) -> Option<bool> {
+    pub(crate) fn keeps(&self) -> Option<bool> {
         self.identity.map(|choice| choice == IdentityChoice::Keep)
     }
 }

@@ -7,7 +7,7 @@ mod drill;
 mod export;
 mod extract;
 mod forget;
-mod identity;
+pub(crate) mod identity;
 mod import;
 mod list;
 mod list_fields;

@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 
 use crate::instance::gantry::{create, delete, list, migrate, set, show, show_snapshot, stop};
 use crate::top::status;
-use crate::{job, manifest, node, recycle_bin, storage};
+use crate::{import, job, manifest, node, recycle_bin, storage};
 
 /// Each is named by its noun and verb, and takes the place of a shared command with that name.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -14,6 +14,7 @@ pub(crate) enum GantryOnlyCommand {
     Undo(job::undo::Args),
     Apply(manifest::apply::Args),
     Export(manifest::export::Args),
+    Import(Box<import::Args>),
     #[command(name = "instance create")]
     Create(Box<create::Args>),
     #[command(name = "instance list")]
@@ -53,6 +54,7 @@ impl GantryOnlyCommand {
             Self::Undo(args) => job::undo::run(ctx, args).await,
             Self::Apply(args) => manifest::apply::run(ctx, args).await,
             Self::Export(args) => manifest::export::run(ctx, args).await,
+            Self::Import(args) => import::run(ctx, *args).await,
             Self::Create(args) => create::run(ctx, *args).await,
             Self::List(args) => list::run(ctx, args).await,
             Self::Show(args) => show::run(ctx, args).await,
@@ -76,6 +78,7 @@ impl GantryOnlyCommand {
             Self::Status(_) => "status",
             Self::Apply(_) => "apply",
             Self::Export(_) => "export",
+            Self::Import(_) => "import",
             Self::ListBin(_) | Self::Restore(_) | Self::Purge(_) => "bin",
             Self::ShowNode(_) => "node",
             Self::ShowJob(_) | Self::Undo(_) => "job",

@@ -10,7 +10,7 @@ use crate::app::{allow_hyphen_values, build_command};
 
 /// What `gantry --help` lists. `gantry help --all` has the other commands.
 const OVERVIEW: &[(&str, &[&str])] = &[
-    ("Get started", &["launch", "ssh", "status", "doctor"]),
+    ("Get started", &["launch", "ssh", "import", "status", "doctor"]),
     ("Guests", &["instance", "snapshot", "backup", "image", "network", "firewall", "bin"]),
     (
         "Cluster",
@@ -59,6 +59,7 @@ const RARE_VERBS: &[&str] = &[
 /// The options that the short help of a command shows. For other commands, it shows the first ones.
 const USUAL_OPTIONS: &[(&str, &str)] = &[
     ("instance create", "image cpus memory disk network cdrom ssh-key node"),
+    ("import", "name storage bridge network node start"),
     ("instance set", "cpus memory add-disk add-network cdrom notes protected"),
     ("instance clone", "snapshot node storage start"),
     ("instance start", "all node tags boot-cdrom paused"),

@@ -444,7 +444,7 @@ impl NewInstanceArgs {
     }
 }
 
-pub(super) async fn query_default_template(
+pub(crate) async fn query_default_template(
     ctx: &mut Context<'_>,
 ) -> Result<DiskTemplate, CommandError> {
     let info = ctx.client().await?.query_cluster().await?;

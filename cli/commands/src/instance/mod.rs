@@ -36,7 +36,7 @@ mod replicate;
 mod resolve_split_brain;
 mod revert_snapshot;
 mod selection;
-mod settings;
+pub(crate) mod settings;
 mod shutdown;
 mod snapshot;
 mod startup;

@@ -23,11 +23,11 @@ const SETTINGS: [(&str, &str); 14] = [
 
 /// Options that control how an instance is operated.
 #[derive(Clone, Debug)]
-pub(super) struct InstanceSettingsArgs(SettingChanges);
+pub(crate) struct InstanceSettingsArgs(SettingChanges);
 
 impl InstanceSettingsArgs {
     /// The field `settings` of an opcode; `None` if no option was given.
-    pub(super) fn changes(&self) -> Option<SettingChanges> {
+    pub(crate) fn changes(&self) -> Option<SettingChanges> {
         (self.0 != SettingChanges::default()).then(|| self.0.clone())
     }
 }

@@ -15,4 +15,4 @@ pub use many::{
 pub use one::{run_job, run_modify, run_one, run_op, run_query};
 pub(crate) use plan::{change_line, plain_change_lines};
 pub use progress::{JobEnd, follow, follow_briefly, is_success, job_error_message};
-pub use status_line::BatchPosition;
+pub use status_line::{BatchPosition, LocalProgress};

@@ -8,6 +8,7 @@ use std::time::Duration;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::LogLine;
 use gantry_model::opcodes::JobStatus;
+use gantry_model::rpc::progress::Progress;
 use tokio::time::{Instant, sleep_until};
 
 use super::progress_bar::ProgressBar;
@@ -29,6 +30,27 @@ pub struct BatchPosition {
 impl BatchPosition {
     /// The position of a job that is not part of a batch.
     pub const SINGLE: Self = Self { nth: 1, n_jobs: 1 };
+}
+
+/// A progress bar for work that the command does itself.
+#[derive(Default)]
+pub struct LocalProgress(Option<ProgressBar>);
+
+impl LocalProgress {
+    /// Redraws the bar, if stderr is a terminal.
+    ///
+    /// # Errors
+    /// `Failure::Stream` if the write fails.
+    pub fn show(&mut self, ctx: &mut Context<'_>, progress: Progress) -> Result<(), CommandError> {
+        if !ctx.io.stderr_is_terminal || ctx.json() {
+            return Ok(());
+        }
+        let now = (ctx.io.now)();
+        let bar = self.0.get_or_insert_with(|| ProgressBar::new(progress, now));
+        bar.update(progress, now);
+        let text = bar.render("", ctx.status_width());
+        ctx.show_status(&text)
+    }
 }
 
 /// Decides when to redraw the status line, and formats it.
