@@ -26,6 +26,7 @@ mod packets;
 mod parameters;
 mod power_loss;
 mod private;
+mod proxmox;
 mod qa;
 mod readme;
 mod recordings;
