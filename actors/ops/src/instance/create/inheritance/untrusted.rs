@@ -7,7 +7,7 @@
 use gantry_model::config::cloud_init;
 use gantry_model::config::description::InstanceDescription;
 use gantry_model::config::images::image_name_of;
-use gantry_model::config::{Cluster, LinkKind, OrDefault};
+use gantry_model::config::{Cluster, LinkKind, NicMode, OrDefault};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{
@@ -114,7 +114,7 @@ pub(super) fn confine(
 }
 
 /// Rejects a routed address that the operator did not give: the node would send its own packets for
-/// that address to the guest.
+/// that address to the guest. Also rejects user networking, which connects from the node itself.
 pub(super) fn check_routes(
     requested: &InstanceCreate,
     nics: &[NicRequest],
@@ -125,6 +125,13 @@ pub(super) fn check_routes(
         let is_routed =
             mode.link_kind() == LinkKind::RoutingTable && nic.requested_network().is_none();
         let given = requested.nics.get(index).cloned().unwrap_or_default();
+        let is_chosen = given.mode.is_some() || mode == cluster.nicparams.mode;
+        if mode == NicMode::User && nic.requested_network().is_none() && !is_chosen {
+            return Err(wrong_input(format!(
+                "the source would let the guest reach the node's own services; if that is right, \
+                 add --net {index}:mode=user"
+            )));
+        }
         for (key, choice, given) in [("ip", nic.ip, given.ip), ("ip6", nic.ip6, given.ip6)] {
             if let Some(IpChoice::Address(ip)) = choice
                 && is_routed
