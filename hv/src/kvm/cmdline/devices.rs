@@ -104,11 +104,19 @@ pub(crate) fn is_on_usual_bus(params: &KvmParams, disk: &DiskDevice) -> bool {
     discriminant(&disk_port(params, disk)) == discriminant(&port_at(params, 0))
 }
 
-/// Returns the bus and the unit of a CD drive. These take the highest addresses, because disks fill
-/// the buses from the lowest.
-fn cdrom_ide_address(params: &KvmParams, nth: usize) -> (u8, u8) {
-    let nth = nth as u8;
-    if is_q35(params) { (LAST_AHCI_PORT as u8 - nth, 0) } else { (1, 1 - nth) }
+/// Returns the bus and the unit of each IDE port without a disk. CD drives take the highest ones,
+/// because disks fill the buses from the lowest.
+fn free_ide_ports(spec: &GuestSpec, params: &KvmParams) -> Vec<(u8, u8)> {
+    let placed = placed_machine(spec).devices.disks;
+    let on_bus = spec.disks.iter().filter(|disk| !is_firmware_store(params, disk));
+    let used: Vec<DiskPort> = on_bus.map(|disk| disk_port(params, &placed[&disk.uuid])).collect();
+    let mut ports: Vec<(u8, u8)> = if is_q35(params) {
+        (0..=LAST_AHCI_PORT as u8).rev().map(|bus| (bus, 0)).collect()
+    } else {
+        vec![(1, 1), (1, 0), (0, 1), (0, 0)]
+    };
+    ports.retain(|&(bus, unit)| !used.contains(&DiskPort::Ide { bus, unit }));
+    ports
 }
 
 /// Whether CD drives use SCSI rather than IDE. A guest does not see a virtio disk as a CD, so
@@ -164,13 +172,8 @@ pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError>
         let accepted = format!("at most {n_disks_max} with disk_type={}", params.disk_type);
         return Err(invalid("number of disks", n_disks, &accepted));
     }
-    for nth in (0..cdroms(params).count()).filter(|_| !cdrom_is_scsi(params)) {
-        let (bus, unit) = cdrom_ide_address(params, nth);
-        let port = DiskPort::Ide { bus, unit };
-        if placed.values().any(|disk| disk.port == Some(port)) {
-            let accepted = format!("scsi-cd, because a disk has the drive's address, {port}");
-            return Err(invalid("cdrom_disk_type", "ide", &accepted));
-        }
+    if !cdrom_is_scsi(params) && cdroms(params).count() > free_ide_ports(spec, params).len() {
+        return Err(invalid("cdrom_disk_type", "ide", "scsi-cd, because the disks fill the bus"));
     }
     if let Some(disk) = disks.iter().find(|disk| disk.mode == DiskMode::Ro) {
         let value = format!("ro (disk {})", disk.index);
@@ -212,7 +215,7 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
             command = command.args(["-device", &disk_device(params, &machine, disk)]);
         }
     }
-    command = with_cdroms(command, params);
+    command = with_cdroms(command, plan.spec, params);
     if !params.floppy_image_path.is_empty() {
         command = with_floppy(command, params);
     }
@@ -415,7 +418,7 @@ pub(crate) fn blockdev_options(
     }
 }
 
-fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
+fn with_cdroms(mut command: Command, spec: &GuestSpec, params: &KvmParams) -> Command {
     let scsi = cdrom_is_scsi(params);
     for (nth, (cd_idx, path)) in cdroms(params).enumerate() {
         let file = match CdMedium::parse(path) {
@@ -425,7 +428,7 @@ fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
         let device = if scsi {
             format!("scsi-cd,bus=scsi.0,scsi-id={}", cdrom_scsi_id(params, nth))
         } else {
-            let (bus, unit) = cdrom_ide_address(params, nth);
+            let (bus, unit) = free_ide_ports(spec, params)[nth];
             format!("ide-cd,bus=ide.{bus},unit={unit}")
         };
         let boot = if params.cdrom_boot_once && cd_idx == 0 {

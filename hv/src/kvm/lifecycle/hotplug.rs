@@ -97,7 +97,8 @@ fn check_bus_has_hotplug(spec: &GuestSpec, device: DeviceId) -> Result<(), HvErr
         && let Some(disk) = machine.devices.disks.get(&id)
         && !is_on_usual_bus(kvm_params(spec)?, disk)
     {
-        let reason = format!("for the imported disk at {}", disk.describe_address());
+        let reason =
+            format!("at {} of an imported machine; stop it first", disk.describe_address());
         return Err(HvError::NoHotplug { reason });
     }
     let address = match device {

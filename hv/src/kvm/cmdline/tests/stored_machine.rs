@@ -1,7 +1,8 @@
 //! Tests of how a stored machine appears on the command line and in cloud-init's seed.
 
 use gantry_model::config::machine::{
-    Board, Bridge, BridgeModel, Controller, DeviceLabel, Identity, Machine, PciAddress, UsbModel,
+    Board, Bridge, BridgeModel, Controller, DeviceLabel, DeviceTypes, DiskPort, Identity, Machine,
+    PciAddress, UsbModel,
 };
 use gantry_model::config::{GuestSpec, Nic};
 use gantry_model::ids::NicUuid;
@@ -223,4 +224,15 @@ fn devices_without_an_address_cannot_take_the_slot_of_a_controller() {
     let line = command_line(&spec);
     let ids = ["id=scsi,addr=0x3", "id=gantry-rng,addr=0x5", "id=spice-bus0", "id=seed-bus"];
     assert!(ids.map(|id| line.find(id).expect(id)).is_sorted(), "{line}");
+}
+
+#[test]
+fn a_cd_drive_avoids_the_port_of_an_imported_disk() {
+    let params = KvmParams { cdrom_image_path: "empty".into(), ..KvmParams::default() };
+    let board = Board { imported_types: Some(DeviceTypes::new(&params)), ..Board::default() };
+    let mut spec = placed(params, board);
+    let second = spec.machine.devices.disks.get_mut(&spec.disks[1].uuid).expect("placed");
+    second.port = Some(DiskPort::Ide { bus: 1, unit: 1 });
+    let parts = ["ide-hd,bus=ide.1,unit=1,", "ide-cd,bus=ide.1,unit=0,"];
+    assert_contains_all(&command_line(&spec), &parts);
 }
