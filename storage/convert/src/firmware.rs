@@ -28,6 +28,23 @@ const STORE_SIZE_AT: usize = HEADER_BYTES + 16;
 /// Flash memory that was never written has all bits set.
 const ERASED: u8 = 0xff;
 
+/// swtpm's format for a single file begins with a magic number, its version and a padding byte.
+pub(crate) const TPM_SIGNATURE: &[u8] = b"nilmptws\x01\x00";
+
+/// The header also has its own size and a table of 15 states, of which the first is permanent. Each
+/// has an offset, a length and a capacity.
+pub(crate) const TPM_HEADER_BYTES: u16 = 192;
+
+/// Why the content of a firmware disk cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ContentError {
+    /// The guest may never have run. Its firmware then starts afresh.
+    #[error("it is empty, or of an unknown format")]
+    Unknown,
+    #[error("its end is missing; copy it again")]
+    Truncated,
+}
+
 /// A firmware disk without content.
 pub(crate) fn disk(kind: FirmwareDisk) -> Disk {
     Disk {
@@ -37,17 +54,35 @@ pub(crate) fn disk(kind: FirmwareDisk) -> Disk {
     }
 }
 
-/// Returns the variables at the start of `bytes` as the nodes' firmware needs them. `None` if they
-/// are not from an OVMF build for x86.
-pub(crate) fn adapt_variables(bytes: &[u8]) -> Option<Vec<u8>> {
-    if !bytes.get(SIGNATURE_AT..)?.starts_with(b"_FVH") {
-        return None;
+/// Returns the content that an instance needs for a firmware disk that begins with `bytes`.
+pub(crate) fn adapt(kind: FirmwareDisk, bytes: &[u8]) -> Result<Vec<u8>, ContentError> {
+    match kind {
+        FirmwareDisk::Variables => adapt_variables(bytes),
+        FirmwareDisk::Tpm => check_tpm(bytes).map(|()| bytes.to_vec()),
     }
-    match u64::from_le_bytes(*bytes[LENGTH_AT..].first_chunk()?).try_into().ok()? {
-        VOLUME_BYTES => bytes.get(..VOLUME_BYTES).map(<[u8]>::to_vec),
-        SMALL_VOLUME_BYTES => bytes.get(..SMALL_VARIABLES_END).map(enlarge),
-        _ => None,
+}
+
+fn check_tpm(bytes: &[u8]) -> Result<(), ContentError> {
+    if !bytes.starts_with(TPM_SIGNATURE) {
+        return Err(ContentError::Unknown);
     }
+    let header = bytes.get(..TPM_HEADER_BYTES.into()).ok_or(ContentError::Truncated)?;
+    let numbers = header[TPM_SIGNATURE.len() + 2..].as_chunks().0.iter();
+    let numbers: Vec<u64> = numbers.map(|number| u32::from_le_bytes(*number).into()).collect();
+    let is_inside = |[offset, length, _]: &[u64; 3]| offset + length <= bytes.len() as u64;
+    if numbers.as_chunks().0.iter().all(is_inside) { Ok(()) } else { Err(ContentError::Truncated) }
+}
+
+fn adapt_variables(bytes: &[u8]) -> Result<Vec<u8>, ContentError> {
+    let length =
+        bytes.get(LENGTH_AT..SIGNATURE_AT + 4).and_then(|fields| fields.strip_suffix(b"_FVH"));
+    let length = length.and_then(|length| length.try_into().ok()).map(u64::from_le_bytes);
+    let volume = match length.and_then(|length| usize::try_from(length).ok()) {
+        Some(VOLUME_BYTES) => bytes.get(..VOLUME_BYTES).map(<[u8]>::to_vec),
+        Some(SMALL_VOLUME_BYTES) => bytes.get(..SMALL_VARIABLES_END).map(enlarge),
+        _ => return Err(ContentError::Unknown),
+    };
+    volume.ok_or(ContentError::Truncated)
 }
 
 /// Variables have the same format in both builds. The firmware sets up the erased areas behind them.

@@ -6,17 +6,19 @@ use std::collections::BTreeSet;
 use gantry_model::config::DISKS_MAX;
 use gantry_model::config::exports::Section;
 use gantry_model::config::machine::{
-    Attachment, Board, DeviceTypes, DiskDevice, DiskPort, NicDevice, PciAddress,
+    Attachment, Board, Controller, DISK_SLOTS_END, DeviceTypes, DiskDevice, DiskPort, NicDevice,
+    PciAddress,
 };
 use gantry_model::params::{DiskType, NicType, ScsiController};
 use serde_json::json;
 
 use crate::machine::{Disk, Machine};
+use crate::settings::Settings;
 
 /// The number of ports of an AHCI controller.
 pub(crate) const SATA_PORTS: u8 = 6;
 
-/// The devices of a machine. A disk without a port goes wherever its bus has room.
+/// The devices of a machine. A disk without a port moves to SATA, which every guest can use.
 pub(crate) struct Layout {
     pub(crate) board: Board,
     pub(crate) is_q35: bool,
@@ -60,24 +62,46 @@ impl Layout {
         self.disks.iter().all(|disk| disk.device.port != Some(port))
     }
 
-    /// Moves the first disk to SATA if the firmware could not boot from it. Of the SCSI
-    /// controllers, Debian's OVMF has a driver only for virtio.
-    pub(crate) fn make_bootable(&mut self, machine: &mut Machine) {
+    /// Moves to SATA the disks without a port, and the first one if the firmware could not boot from
+    /// it. Of the SCSI controllers, Debian's OVMF has a driver only for virtio.
+    fn move_to_sata(&mut self, report: &mut Settings) {
         let controller = self.scsi_controller;
-        let port = self.find_sata_port();
-        if let Some(first) = self.disks.first_mut()
-            && matches!(first.device.port, Some(DiskPort::Scsi { .. }))
-            && self.has_uefi
-            && controller != ScsiController::VirtioScsiPci
-        {
-            first.device.port = port;
-            let detail = format!("it moves to SATA, because UEFI cannot boot from {controller}");
-            machine.report.change(&first.key, detail);
+        let lacks_driver = self.has_uefi && controller != ScsiController::VirtioScsiPci;
+        for index in 0..self.disks.len() {
+            let reason = match self.disks[index].device.port {
+                None => "an instance cannot have its controller".to_owned(),
+                Some(DiskPort::Scsi { .. }) if index == 0 && lacks_driver => {
+                    format!("UEFI cannot boot from {controller}")
+                }
+                Some(_) => continue,
+            };
+            let port = self.find_sata_port();
+            let bus = if port.is_some() { "SATA" } else { "the bus of disk_type" };
+            report.change(&self.disks[index].key, format!("it moves to {bus}, because {reason}"));
+            self.disks[index].device.port = port;
         }
+    }
+
+    /// Without an address, QEMU would give the SATA controller the slot of a later device.
+    fn place_sata_controller(&mut self) {
+        let is_sata = |disk: &LayoutDisk| matches!(disk.device.port, Some(DiskPort::Sata { .. }));
+        if self.board.controllers.contains_key(&Controller::Sata) || !self.disks.iter().any(is_sata)
+        {
+            return;
+        }
+        let mut used: BTreeSet<PciAddress> = self.board.controllers.values().copied().collect();
+        used.extend(self.board.bridges.iter().map(|bridge| bridge.address));
+        used.extend(self.disks.iter().filter_map(|disk| disk.device.attachment.pci));
+        used.extend(self.nics.iter().filter_map(|nic| nic.pci));
+        let free =
+            (3..DISK_SLOTS_END).rev().map(PciAddress::Slot).find(|slot| !used.contains(slot));
+        self.board.controllers.extend(free.map(|slot| (Controller::Sata, slot)));
     }
 
     /// Adds the devices to `machine`, which must not have any yet.
     pub(crate) fn apply(mut self, machine: &mut Machine) {
+        self.move_to_sata(&mut machine.report);
+        self.place_sata_controller();
         let types = DeviceTypes {
             disk: self.disk_type(),
             scsi_controller: self.scsi_controller,

@@ -106,7 +106,7 @@ pub(crate) enum MachineError {
     Name(NameError),
     #[error(
         "an instance can have at most {DISKS_MAX} disks and {NICS_MAX} interfaces, but this one \
-         has {n_disks} and {n_nics}; --disk and --net replace them"
+         has {n_disks} and {n_nics}; remove some from the source, or use --no-nics"
     )]
     TooManyDevices { n_disks: usize, n_nics: usize },
     #[error("hypervisor {0:?} is unknown; choose another one with -H")]

@@ -33,7 +33,9 @@ pub(crate) fn stamp_file(file: &File, name: &Path) -> Result<String, ConvertErro
     if !stat.is_file() {
         return Ok(format!("device {}\n", stat.rdev()));
     }
-    Ok(format!("{} {} {}.{}\n", stat.ino(), stat.len(), stat.mtime(), stat.mtime_nsec()))
+    // `cp -p` over a damaged copy keeps the inode and the mtime, but not the ctime.
+    let times = [stat.mtime(), stat.mtime_nsec(), stat.ctime(), stat.ctime_nsec()];
+    Ok(format!("{} {} {times:?}\n", stat.ino(), stat.len()))
 }
 
 fn images(machine: &Machine) -> impl Iterator<Item = &Image> {
@@ -101,7 +103,12 @@ impl Folder {
             }
             end += extent.length;
         }
-        dump.set_length(end.max(disk.capacity_bytes))?;
+        // Only its real length shows whether the content of a firmware disk is complete.
+        dump.set_length(if disk.firmware().is_some() {
+            end
+        } else {
+            end.max(disk.capacity_bytes)
+        })?;
         dump.flush()
     }
 }

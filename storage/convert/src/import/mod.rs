@@ -29,6 +29,7 @@ use self::dumps::Dumps;
 pub use self::networks::Connection;
 pub use self::source::Source;
 use crate::error::ConvertError;
+use crate::firmware::ContentError;
 use crate::machine::{Disk, Machine, MachineError};
 use crate::settings::Setting;
 use crate::staging::Staging;
@@ -77,6 +78,8 @@ pub struct ImportOptions {
     pub ssh: Vec<String>,
     /// By the name of a bridge or network of the source. The last one for a name counts.
     pub connections: Vec<(String, Connection)>,
+    /// Whether all interfaces are left out.
+    pub no_nics: bool,
 }
 
 /// A disk of the new instance.
@@ -145,6 +148,9 @@ impl Import {
             machine.stored.insert("uuid".to_owned(), uuid.to_string());
             machine.report.change("UUID", format!("the source has none, so it becomes {uuid}"));
         }
+        if options.no_nics && !std::mem::take(&mut machine.nics).is_empty() {
+            machine.report.lose("interfaces", "all are left out, because of --no-nics");
+        }
         networks::connect(&options.connections, &mut machine)?;
         for disk in &mut machine.disks {
             disk.capacity_bytes = instance_disk_bytes(disk, disk.capacity_bytes);
@@ -164,6 +170,12 @@ impl Import {
     #[must_use]
     pub fn export_name(&self) -> &InstanceName {
         &self.export_name
+    }
+
+    /// Whether the source says what the guest recognizes its machine by.
+    #[must_use]
+    pub fn has_identity(&self) -> bool {
+        self.machine.stored.contains_key("uuid")
     }
 
     /// Each setting of the source, with what becomes of it.
@@ -270,8 +282,8 @@ impl Import {
         self.source.copy(&self.machine, dumps, report)?;
         self.check_unchanged()?;
         for (index, disk) in self.machine.disks.iter_mut().enumerate() {
-            if disk.firmware() == Some(FirmwareDisk::Variables) {
-                adapt_variables(&dumps.path(index), report)?;
+            if let Some(kind) = disk.firmware() {
+                adapt_firmware(kind, &dumps.path(index), report)?;
             }
             let dump = dumps.open_dump(index)?;
             let length = dump.file.metadata().map_err(dump.write_error())?.len();
@@ -299,15 +311,24 @@ fn instance_disk_bytes(disk: &Disk, source_bytes: u64) -> u64 {
 }
 
 /// Replaces the dump in one step, so that an interrupted import can do it again.
-fn adapt_variables(path: &Path, report: EventCallback<'_>) -> Result<(), ConvertError> {
+fn adapt_firmware(
+    kind: FirmwareDisk,
+    path: &Path,
+    report: EventCallback<'_>,
+) -> Result<(), ConvertError> {
     let mut bytes = Vec::new();
     let read = File::open(path)
         .and_then(|file| file.take(FIRMWARE_DISK_SIZE.bytes()).read_to_end(&mut bytes));
     read.map_err(ConvertError::io("read", path))?;
-    let variables = firmware::adapt_variables(&bytes).unwrap_or_else(|| {
-        let text = "The source has no variables of OVMF, so UEFI's boot entries and keys are new";
-        report(Event::Warning(text.to_owned()));
-        Vec::new()
-    });
-    durable::write(path, &variables).map_err(ConvertError::io("write", path))
+    let content = match firmware::adapt(kind, &bytes) {
+        Ok(content) => content,
+        Err(error @ ContentError::Truncated) => {
+            return Err(ConvertError::invalid(kind.name(), error));
+        }
+        Err(error @ ContentError::Unknown) => {
+            report(Event::Warning(format!("Disk {} starts afresh, because {error}", kind.name())));
+            Vec::new()
+        }
+    };
+    durable::write(path, &content).map_err(ConvertError::io("write", path))
 }

@@ -45,7 +45,13 @@ pub(super) fn read(
         read_disk(disk, files, layout, machine)?;
     }
     for nic in devices.children_named("interface") {
-        read_nic(nic, layout, machine);
+        if nic.child("link").attribute("state") == Some("down") {
+            let mac = nic.child("mac").attribute("address").unwrap_or_default();
+            let detail = format!("Interface {mac:?} was disconnected, so it is left out");
+            machine.report.lose("interfaces", detail);
+        } else {
+            read_nic(nic, layout, machine);
+        }
     }
     // Another device may have the slot of the graphics card.
     machine.set_kvm("vga", "none");
@@ -161,7 +167,8 @@ fn read_disk(
     let name = target_name(disk);
     let source = disk.child("source");
     let is_encrypted = disk.child("encryption").exists() || source.child("encryption").exists();
-    let path = source.attribute("file").or(source.attribute("dev")).filter(|_| !is_encrypted);
+    let is_whole = !is_encrypted && !source.child("slices").exists();
+    let path = source.attribute("file").or(source.attribute("dev")).filter(|_| is_whole);
     let path = path.ok_or_else(|| DomainError::DiskSource(name.to_owned()))?;
     let format = match disk.child("driver").attribute("type") {
         None | Some("raw") => DiskFormat::Raw.uri(),
@@ -170,10 +177,6 @@ fn read_disk(
     let image = Image { format: format.to_owned(), ..files.locate(path) };
 
     let port = find_port(disk, layout);
-    if port.is_none() {
-        let detail = format!("Disk {name:?} moves to the bus of disk 0, and loses its controller");
-        machine.report.change("disks", detail);
-    }
     let wwn = u64::from_str_radix(disk.text("wwn").trim_start_matches("0x"), 16).ok();
     let serial = DeviceLabel::try_from(disk.text("serial").to_owned()).ok();
     let lost = ["readonly", "iotune", "shareable", "blockio"]
@@ -220,7 +223,7 @@ fn read_nic(nic: Element<'_>, layout: &mut Layout, machine: &mut Machine) {
     if pci.is_none() || nic.child("acpi").exists() {
         note("gets another name in the guest");
     }
-    for setting in ["filterref", "bandwidth", "mtu", "link", "port"] {
+    for setting in ["filterref", "bandwidth", "mtu", "port"] {
         if nic.child(setting).exists() {
             note(&format!("loses its setting {setting:?}"));
         }

@@ -4,14 +4,8 @@ use gantry_model::config::FirmwareDisk;
 
 use super::{DomainError, DomainFiles};
 use crate::element::Element;
-use crate::firmware;
+use crate::firmware::{self, ContentError, TPM_HEADER_BYTES, TPM_SIGNATURE};
 use crate::machine::{Disk, Machine};
-
-/// swtpm's format for a single file begins with a magic number, its version and a padding byte.
-const TPM_SIGNATURE: &[u8] = b"nilmptws\x01\x00";
-
-/// The header also has its own size and a table of 15 states, of which the first is permanent.
-const TPM_HEADER_BYTES: u16 = 192;
 
 pub(super) fn has_uefi(domain: Element<'_>) -> bool {
     let os = domain.child("os");
@@ -62,14 +56,19 @@ fn read_uefi(
     };
     machine.set_kvm("firmware", if is_secure { "uefi-secure" } else { "uefi" });
 
-    let reason = match files.read_state(path)?.map(|bytes| firmware::adapt_variables(&bytes)) {
-        Some(Some(variables)) => {
-            add_disk(FirmwareDisk::Variables, variables, machine);
-            return Ok(());
-        }
-        Some(None) => "is not a raw store of OVMF",
-        None => "was not found",
-    };
+    let reason =
+        match files.read_state(path)?.map(|bytes| firmware::adapt(FirmwareDisk::Variables, &bytes))
+        {
+            Some(Ok(variables)) => {
+                add_disk(FirmwareDisk::Variables, variables, machine);
+                return Ok(());
+            }
+            Some(Err(error @ ContentError::Truncated)) => {
+                return Err(DomainError::File(format!("{path:?}: {error}")));
+            }
+            Some(Err(ContentError::Unknown)) => "is not a raw store of OVMF",
+            None => "was not found",
+        };
     machine.report.lose(
         "UEFI variables",
         format!("UEFI's boot entries and keys are new, because {path:?} {reason}"),

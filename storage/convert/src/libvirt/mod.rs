@@ -42,7 +42,9 @@ pub(crate) enum DomainError {
     Bridge(usize),
     #[error(transparent)]
     Board(#[from] InvalidMachine),
-    #[error("disk {0:?} is encrypted, or is no file or block device; copy it to a file first")]
+    #[error(
+        "disk {0:?} is encrypted, or is no whole file or block device; copy it to a file first"
+    )]
     DiskSource(String),
     /// A file of the firmware cannot be read.
     #[error("{0}")]
@@ -86,7 +88,6 @@ pub(crate) fn read(text: &str, files: &DomainFiles<'_>) -> Result<Machine, Domai
     };
     devices::read(domain.child("devices"), files, &mut layout, &mut machine)?;
     devices::check_graphics_slot(domain.child("devices"), &layout.board, is_q35, &mut machine);
-    layout.make_bootable(&mut machine);
     layout.apply(&mut machine);
     devices::check_boot_device(domain, &mut machine);
     firmware::read(domain, files, &mut machine)?;

@@ -15,6 +15,11 @@ const FOURTH_BRIDGE_SINCE: Version = (11, 1);
 /// Linux guests on q35 that are older keep the hotplug, and so the interface names, of their time.
 const ACPI_HOTPLUG_SINCE: Version = (6, 1);
 
+/// Windows without a machine version keeps that of its creation, or else the last one before a
+/// change of ACPI that made it lose its network settings.
+const WINDOWS_CREATION_SINCE: Version = (9, 1);
+const OLD_WINDOWS_VERSION: Version = (5, 1);
+
 /// The number of `hostpci` devices, of which the first four always have a root port on q35.
 const HOSTPCI_MAX: u8 = 16;
 
@@ -53,8 +58,6 @@ impl Chipset {
         if !model.starts_with("pc") && model != "q35" {
             return Err(invalid("machine", &name, "pc, q35 or a version of them"));
         }
-        machine.set_kvm("machine_version", model);
-        machine.report.keep("machine", model);
         for (property, value) in properties.rest() {
             machine.report.lose(&properties.label(property), value);
         }
@@ -63,9 +66,15 @@ impl Chipset {
         let meta = config.take_properties("meta", "").unwrap_or_default();
         let created = meta.get("creation-qemu").and_then(parse_version).unwrap_or_default();
         let is_linux = config.get("ostype") == Some("l26");
-        // Proxmox keeps Windows at the version of its creation.
         let is_windows = config.get("ostype").is_some_and(|name| name.starts_with('w'));
-        let exact = pinned.or(is_windows.then_some(created)).or(qemu);
+        let implied = if created < WINDOWS_CREATION_SINCE { OLD_WINDOWS_VERSION } else { created };
+        let implied = (is_windows && pinned.is_none()).then_some(implied);
+        let family = if is_q35 { "q35" } else { "i440fx" };
+        let model = implied
+            .map_or(model.to_owned(), |(major, minor)| format!("pc-{family}-{major}.{minor}"));
+        machine.set_kvm("machine_version", &model);
+        machine.report.keep("machine", model);
+        let exact = pinned.or(implied).or(qemu);
         let version = exact.unwrap_or(created);
 
         let hostpci = |index: u8| {

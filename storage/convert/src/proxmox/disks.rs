@@ -75,9 +75,12 @@ pub(super) fn read(
     }
     read_boot_order(config, &mut drives, machine);
     for (number, drive) in drives.iter_mut().enumerate() {
-        let size = MiB::from_bytes_floor(drive.disk.capacity_bytes).in_words();
+        let size = match MiB::from_bytes_floor(drive.disk.capacity_bytes) {
+            MiB(0) => String::new(),
+            size => format!("{} ", size.in_words()),
+        };
         let key = drive.volume.drive.clone();
-        machine.report.keep(&key, format!("disk {number}: {size} from {}", drive.volume.id));
+        machine.report.keep(&key, format!("disk {number}: {size}from {}", drive.volume.id));
         let device = read_device(drive, chipset, layout.scsi_controller, &mut machine.report)?;
         layout.disks.push(LayoutDisk { key, disk: std::mem::take(&mut drive.disk), device });
     }
@@ -128,10 +131,13 @@ fn read_volume(
                 storage: Some(storage.to_owned()),
                 ..Disk::default()
             };
-            properties.take("format");
             let mut formats = ["qcow2", "vmdk"].into_iter();
             let format = formats.find(|format| id.rsplit('.').next() == Some(format));
-            return Ok(Some((Volume { drive: key, id, format: format.unwrap_or("raw") }, disk)));
+            let format = format.unwrap_or("raw");
+            if let Some(named) = properties.take("format").filter(|named| named != format) {
+                return Err(invalid(&key, &named, "the format that the volume's name has"));
+            }
+            return Ok(Some((Volume { drive: key, id, format }, disk)));
         }
     };
     report.lose(&key, loss);
@@ -225,9 +231,6 @@ fn read_device(
     let (port, pci) = find_port(drive, chipset, controller);
     let key = &drive.volume.drive;
     let properties = &mut drive.properties;
-    if port.is_none() {
-        report.change(key, "it moves to the bus of disk 0, because its controller is left out");
-    }
     let is_behind_first_bridge = match drive.bus {
         Bus::Scsi => chipset.has_single_scsi && chipset.is_q35,
         Bus::Virtio => drive.index >= 6,

@@ -30,7 +30,7 @@ tasks) pvesh get /nodes/localhost/tasks --vmid "$1" --source all --limit 1000 --
 stat)
   for volume; do
     path=$(pvesm path "$volume")
-    [ ! -f "$path" ] || stat --dereference --format '%i %s %y' -- "$path"
+    [ ! -f "$path" ] || stat --dereference --format '%i %s %y %z' -- "$path"
   done
   ;;
 serve) # Speaks NBD on its standard input and output.
@@ -43,6 +43,11 @@ serve) # Speaks NBD on its standard input and output.
     storage activate_volumes "$volume" </dev/null
     activated=yes
   fi
+  # QEMU reads what a truncated image lacks as zeros. Status 3 only means wasted space.
+  [ "$format" != qcow2 ] || qemu-img check -q -f qcow2 -- "$path" </dev/null >&2 || [ $? = 3 ] || {
+    echo "$volume is damaged" >&2
+    exit 1
+  }
   qemu-nbd --read-only --format "$format" --socket "$dir/nbd" --pid-file "$dir/pid" --fork \
     -- "$path" </dev/null >&2
   socat -b 262144 STDIO "UNIX-CONNECT:$dir/nbd"

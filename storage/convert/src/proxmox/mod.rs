@@ -88,7 +88,6 @@ fn read(text: &str, origin: &Origin<'_>) -> Result<Guest, ProxmoxError> {
     system::read(&mut config, &mut machine)?;
     let mut volumes = disks::read(&mut config, &chipset, origin, &mut layout, &mut machine)?;
     nics::read(&mut config, &chipset, &mut layout, &mut machine)?;
-    layout.make_bootable(&mut machine);
     layout.apply(&mut machine);
     volumes.extend(disks::read_firmware(&mut config, &chipset, origin, &mut machine)?);
     operation::read(config, &mut machine);

@@ -11,6 +11,7 @@ use super::config::{Config, Properties, parse_number};
 use super::{ProxmoxError, invalid};
 use crate::layout::{Layout, LayoutNic};
 use crate::machine::Machine;
+use crate::settings::Settings;
 
 /// The number of interfaces that a Proxmox guest can have.
 const NETS_MAX: u8 = 32;
@@ -18,7 +19,7 @@ const NETS_MAX: u8 = 32;
 /// The highest value of `virtio_net_queues`.
 const QUEUES_MAX: u32 = 8;
 
-/// The variants of e1000 that become the usual one, which has the same driver.
+/// The variants of e1000 that become the usual one.
 const E1000_VARIANTS: [&str; 2] = ["e1000-82540em", "e1000-82544gc"];
 
 pub(super) fn read(
@@ -36,7 +37,7 @@ pub(super) fn read(
             machine.report.lose(&key, "it was disconnected, so it is left out");
             continue;
         }
-        let (model, mac) = take_model(&mut nic)?;
+        let (model, mac) = take_model(&mut nic, &mut machine.report)?;
         let mut fields = read_link(&mut nic)?;
         let number = layout.nics.len();
         match mac {
@@ -84,7 +85,10 @@ fn find_model(name: &str) -> Option<NicType> {
 }
 
 /// Reads `MODEL=MAC`, or `model=MODEL,macaddr=MAC`.
-fn take_model(nic: &mut Properties) -> Result<(NicType, Option<MacAddress>), ProxmoxError> {
+fn take_model(
+    nic: &mut Properties,
+    report: &mut Settings,
+) -> Result<(NicType, Option<MacAddress>), ProxmoxError> {
     let short = nic.rest().map(|(name, _)| name).find(|name| find_model(name).is_some());
     let (name, mac) = match short.map(str::to_owned) {
         Some(name) => {
@@ -93,6 +97,9 @@ fn take_model(nic: &mut Properties) -> Result<(NicType, Option<MacAddress>), Pro
         }
         None => (nic.take("model").unwrap_or_default(), nic.take("macaddr")),
     };
+    if E1000_VARIANTS.contains(&name.as_str()) {
+        report.change(&nic.key, format!("{name} becomes e1000, which has the same driver"));
+    }
     let model = find_model(&name).ok_or_else(|| invalid(&nic.key, &name, "a model of a card"))?;
     let parse = |text: String| {
         text.to_ascii_lowercase()

@@ -83,13 +83,12 @@ pub(super) fn read(
         // Without this setting, VMware shows the guest no serial number.
         let serial = uuid.filter(|_| vmx.flag("disk.enableuuid"));
         let serial = serial.and_then(|uuid| DeviceLabel::try_from(uuid).ok());
-        let port = choose_port(&drive, vmx, &layout, machine);
+        let port = choose_port(&drive, vmx, &layout);
         let device = DiskDevice { serial, port, ..DiskDevice::default() };
         layout.disks.push(LayoutDisk { key: key.to_owned(), disk, device });
     }
     read_nics(vmx, &mut layout, machine).map_err(|error| ConvertError::invalid(file, error))?;
     machine.report.change("devices", "the links in /dev/disk/by-id and by-path change");
-    layout.make_bootable(machine);
     layout.apply(machine);
     Ok(())
 }
@@ -115,13 +114,8 @@ fn find_disks<'a>(vmx: &'a Vmx, machine: &mut Machine) -> Vec<Drive<'a>> {
     drives
 }
 
-/// Keeps the bus if QEMU has its controller. SATA takes the rest, because every guest has a driver.
-fn choose_port(
-    drive: &Drive<'_>,
-    vmx: &Vmx,
-    layout: &Layout,
-    machine: &mut Machine,
-) -> Option<DiskPort> {
+/// Returns `None` unless the instance has the disk's controller, and room on it.
+fn choose_port(drive: &Drive<'_>, vmx: &Vmx, layout: &Layout) -> Option<DiskPort> {
     let is_free = |port: &DiskPort| layout.is_free(*port);
     let controller = layout.scsi_controller;
     let same = match BUSES[drive.bus] {
@@ -137,15 +131,7 @@ fn choose_port(
         "sata" => layout.find_sata_port(),
         _ => None,
     };
-    if let Some(port) = same.filter(is_free) {
-        return Some(port);
-    }
-    let sata = layout.find_sata_port();
-    let bus = if sata.is_some() { "SATA" } else { "the bus of disk 0" };
-    machine
-        .report
-        .change(drive.key, format!("it moves to {bus}, because its controller is left out"));
-    sata
+    same.filter(is_free)
 }
 
 fn read_nics(vmx: &Vmx, layout: &mut Layout, machine: &mut Machine) -> Result<(), VmxError> {

@@ -25,6 +25,12 @@ fn disk(seed: u8) -> Vec<u8> {
     bytes
 }
 
+fn tpm_state() -> Vec<u8> {
+    let mut bytes = disk(255);
+    put(&mut bytes, 0, b"nilmptws\x01");
+    bytes
+}
+
 fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
     bytes[at..][..value.len()].copy_from_slice(value);
 }
@@ -82,7 +88,7 @@ fn extent(clusters: &[(u8, u32, &[u8])]) -> Vec<u8> {
 
 /// The header and the extents. As in the backup of a running guest, the clusters are out of order.
 fn archive() -> Vec<Vec<u8>> {
-    let disks = [disk(0), disk(255)];
+    let disks = [disk(0), tpm_state()];
     let devices = [("drive-scsi0", &disks[0][..]), ("drive-tpmstate0-backup", &disks[1][..])];
     let mut clusters = Vec::new();
     for (id, content) in (1..).zip(&disks) {
@@ -102,7 +108,7 @@ fn with_archive(parts: &[Vec<u8>]) -> Fixture {
 #[track_caller]
 fn assert_imported(fixture: &mut Fixture, file: &str) {
     let export = fixture.import(file).unwrap();
-    for (name, mut expected, size) in [("disk0.raw", disk(0), 1), ("disk1.raw", disk(255), 4)] {
+    for (name, mut expected, size) in [("disk0.raw", disk(0), 1), ("disk1.raw", tpm_state(), 4)] {
         expected.resize(size << 20, 0);
         assert!(fs::read(export.join(name)).unwrap() == expected, "{file} {name}");
     }

@@ -153,3 +153,10 @@ fn disks_and_interfaces_keep_buses_and_models_of_their_own() {
     assert!(stored("disk1").contains(r#"{"scsi":{"lun":3,"target":2}}"#), "{}", stored("disk1"));
     assert!(stored("nic1").contains("e1000e"), "{}", stored("nic1"));
 }
+
+#[test]
+fn a_disconnected_interface_is_left_out() {
+    let mut fixture = with_domain();
+    fixture.edit("in/shop.xml", "</interface>", "<link state='down'/></interface>");
+    assert_eq!(read_config(&fixture.run(IMPORT).unwrap()).get("instance", "nic_count"), Some("0"));
+}

@@ -148,10 +148,14 @@ fn two_volumes_cannot_share_a_file() {
 }
 
 #[test]
-fn a_volume_that_changes_after_the_plan_is_refused() {
+fn a_volume_that_is_overwritten_after_the_plan_is_refused_even_with_its_old_time() {
     let mut fixture = with_guest(GUEST);
     let import = fixture.open("100.conf").unwrap();
-    fixture.run_shell("touch -d tomorrow vm-100-disk-0");
+    // The clock of file times is coarse, so this waits for its next tick.
+    fixture.run_shell(
+        "cp -p vm-100-disk-0 copy; before=$(stat -c %z vm-100-disk-0)
+         while [ \"$(stat -c %z vm-100-disk-0)\" = \"$before\" ]; do cp -p copy vm-100-disk-0; done",
+    );
     assert!(fixture.copy(import).unwrap_err().to_string().contains("has changed"));
 }
 
@@ -188,4 +192,21 @@ fn the_variables_of_the_small_firmware_are_kept() {
     assert_eq!(list(dump.to_str().unwrap()), list("vm-100-disk-1"));
     // The headers of the volume and of the store are those of the large firmware.
     fixture.run_shell(&format!("cmp -n 100 /usr/share/OVMF/OVMF_VARS_4M.fd {}", dump.display()));
+}
+
+#[test]
+fn truncated_firmware_disks_are_refused() {
+    let variables = [&[0; 0x20][..], b"\0\x40\x08\0\0\0\0\0_FVH"].concat();
+    let tpm = b"nilmptws\x01\0\xc0\0\xc0\0\0\0\0\x10\0\0\0\x10\0\0".to_vec();
+    for (setting, mut content) in [("bios: ovmf\nefidisk0", variables), ("tpmstate0", tpm)] {
+        let mut fixture = with_guest(&format!("{GUEST}{setting}: a:vm-100-disk-1,version=v2.0"));
+        content.resize(1000, 0);
+        fixture.write("in/vm-100-disk-1", content);
+        fixture.assert_import_fails("100.conf", "its end is missing");
+    }
+}
+
+#[test]
+fn a_format_that_the_name_contradicts_is_refused() {
+    with_guest(&GUEST.replace("size=2M", "format=qcow2")).assert_import_fails("100.conf", "format");
 }

@@ -20,7 +20,7 @@ fn with_host() -> Fixture {
     fixture.write("in/100.conf", CONFIG);
     fixture.write("in/vm-100-disk-0", content());
     fixture.run_shell(&format!(
-        "for name in ssh qm pvesm pvesh kvm perl; do ln -s {host} $name; done
+        "for name in ssh qm pvesm pvesh kvm perl stat; do ln -s {host} $name; done
          qemu-img convert -f raw -O qcow2 vm-100-disk-0 vm-100-disk-1.qcow2"
     ));
     fixture.options.ssh = vec![fixture.path("in/ssh").display().to_string()];
@@ -40,12 +40,8 @@ fn interrupt_at_second_disk(fixture: &mut Fixture) {
     fixture.run_shell("rm limit");
 }
 
-/// Changes the first disk as invisibly as a write changes a block device.
 fn overwrite_first_disk(fixture: &Fixture) {
-    fixture.run_shell(
-        "touch -r vm-100-disk-0 time; echo new | dd of=vm-100-disk-0 conv=notrunc 2>&1
-         touch -r time vm-100-disk-0",
-    );
+    fixture.run_shell("echo new | dd of=vm-100-disk-0 conv=notrunc 2>&1");
 }
 
 #[test]
@@ -141,4 +137,13 @@ fn a_large_disk_continues_in_its_middle() {
     fixture.run_shell("echo 50000000 >limit");
     let export = fixture.import(GUEST).unwrap();
     fixture.run_shell(&format!("cmp vm-100-disk-0 {}/disk0.raw", export.display()));
+}
+
+#[test]
+#[ignore = "needs QEMU and socat"]
+fn a_truncated_image_is_refused() {
+    let mut fixture = with_host();
+    fixture.edit("in/100.conf", "scsi0: local-lvm:vm-100-disk-0,size=2M\n", "");
+    fixture.run_shell("truncate -s -64K vm-100-disk-1.qcow2");
+    fixture.assert_import_fails(GUEST, "is damaged");
 }
