@@ -76,3 +76,21 @@ fn a_missing_bridge_is_noticed_before_the_copy() {
     assert!(refusal.failure(1).contains("--bridge FROM=BRIDGE"));
     assert_eq!(list_exports(&cluster), [] as [PathBuf; 0]);
 }
+
+#[test]
+#[ignore = "needs QEMU"]
+fn only_the_operator_can_choose_user_networking() {
+    let (cluster, config) = with_source("net0: virtio=BC:24:11:00:00:01");
+    assert!(import(&cluster, &config, "--plan").failure(1).contains("--net 0:mode=user"));
+    import(&cluster, &config, "--plan --net 0:mode=user").success();
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn a_trial_does_not_cost_the_real_import_its_identity() {
+    let (cluster, config) = with_source("");
+    import(&cluster, &config, "--yes --name trial.t").success();
+    import(&cluster, &config, "--yes").success();
+    let uuid = cluster.run_line("instance list --no-headers -o machine.uuid shop.t");
+    assert_eq!(uuid.trim(), "0a1b2c3d-0000-4000-8000-000000000100");
+}

@@ -9,7 +9,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{LocalProgress, run_job};
 use gantry_framework::options::SubmitArgs;
-use gantry_model::opcodes::{BackupRemove, InstanceCreate, NewJob};
+use gantry_model::opcodes::{BackupRemove, InstanceCreate, InstanceStartup, NewJob};
 use gantry_model::search_paths::export_dir;
 
 pub(crate) use self::options::Args;
@@ -21,7 +21,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let exports = export_dir(&ctx.state_dir());
     let opened = tokio::task::spawn_blocking(move || Import::open(&source, &options, &exports));
     let import = opened.await.map_err(bug)?.map_err(convert_error)?;
-    let create = args.build_opcode(ctx, import.name()).await?;
+    let create = args.build_opcode(ctx, &import).await?;
     let settings = import.settings().to_vec();
     report::print_plan(ctx, &args, &import, create.disk_template)?;
 
@@ -44,13 +44,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "the same command continues the import, and `gantry backup delete-export {export}` \
          removes what it has copied"
     );
-    let disks = match copy(ctx, import).await? {
-        Ok(disks) => disks,
-        Err(error) if export_dir(&ctx.state_dir()).join(export.as_str()).exists() => {
-            return Err(convert_error(error).hint(advice));
-        }
-        Err(error) => return Err(convert_error(error)),
-    };
+    let dir = export_dir(&ctx.state_dir()).join(export.as_str());
+    let advise = |error: CommandError| if dir.exists() { error.hint(&advice) } else { error };
+    let disks = copy(ctx, import).await?.map_err(|error| advise(convert_error(error)))?;
     let name = create.instance_name.clone();
     let create = InstanceCreate {
         src_path: Some(export.to_string()),
@@ -60,9 +56,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // In one job, so that the export is removed even if this command is not there to see the end.
     let options = args.op_options();
     let remove = BackupRemove { instance_name: export };
-    let ops = vec![ctx.request(create, &options), ctx.request(remove, &options)];
+    let mut ops = vec![ctx.request(create, &options), ctx.request(remove, &options)];
+    ops.extend(args.start.then(|| ctx.request(InstanceStartup::new(name.clone()), &options)));
     let created = run_job(ctx, ops, SubmitArgs::default()).await;
-    report::extend_document(ctx, &settings, created.map(drop).map_err(|error| error.hint(advice)))?;
+    report::extend_document(ctx, &settings, created.map(drop).map_err(advise))?;
     print_next_steps(ctx, &args, name.as_str())
 }
 
@@ -81,7 +78,7 @@ async fn plan(
     };
     let client = ctx.client().await?;
     // Only for a start does the node check its bridges, machine types and CPU models.
-    if !create.start && !args.no_start_check {
+    if !args.no_start_check {
         let start = InstanceCreate { start: true, ..create.clone() };
         client.plan(NewJob { ops: vec![ctx.request(start, &args.op_options())] }).await?;
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use gantry_convert::{Connection, ImportOptions, Source, SourceDisk};
+use gantry_convert::{Connection, Import, ImportOptions, Source, SourceDisk};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::options::{OpOptions, PriorityArgs};
@@ -32,6 +32,10 @@ use crate::instance::settings::InstanceSettingsArgs;
 ///
 /// Example: gantry import vzdump-qemu-100.vma.zst --storage drbd --plan
 #[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("identity", |arg| {
+    let help = "Keep the machine's UUID and disk ids, which is the default, or get new ones";
+    arg.help(help).long_help(None)
+}))]
 pub(crate) struct Args {
     /// A Proxmox guest as [USER@]HOST:VMID, or a file
     ///
@@ -140,6 +144,7 @@ impl Args {
             host_root: self.host_root.clone(),
             ssh,
             connections,
+            no_nics: self.no_nics,
         })
     }
 
@@ -151,7 +156,7 @@ impl Args {
     pub(super) async fn build_opcode(
         &self,
         ctx: &mut Context<'_>,
-        name: &InstanceName,
+        import: &Import,
     ) -> Result<InstanceCreate, CommandError> {
         let hvparams = self.hypervisor_parameters.as_ref();
         let hvparams = hvparams.map(|(name, pairs)| parse_hypervisor_overrides(name, pairs));
@@ -173,13 +178,14 @@ impl Args {
             hypervisor: hvparams.as_ref().map(HvOverrides::kind),
             hvparams: hvparams.as_ref().map(RawHvParams::from).unwrap_or_default(),
             beparams: beparams.transpose()?.unwrap_or_default(),
-            keep_identity: self.identity.keeps(),
+            // The plan has promised it, even if a trial import is still in the cluster or its bin.
+            keep_identity: self.identity.keeps().or(import.has_identity().then_some(true)),
             ignore_ipolicy: self.ignore_ipolicy,
             settings: self.settings.changes(),
             name_check: false,
             ip_check: false,
-            start: self.start,
-            ..InstanceCreate::new(name.clone(), template)
+            start: false,
+            ..InstanceCreate::new(import.name().clone(), template)
         })
     }
 

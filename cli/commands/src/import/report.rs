@@ -13,7 +13,8 @@ use serde_json::json;
 use super::Args;
 
 /// The option that helps if the cluster's refusal has this word.
-const ADVICE: [(&str, &str); 4] = [
+const ADVICE: [(&str, &str); 5] = [
+    ("has no disks", "no disk of the source can be copied; --storage diskless imports the rest"),
     ("bridge", "--bridge FROM=BRIDGE or --network FROM=NETWORK connects the interfaces elsewhere"),
     ("machine_version", "-H kvm:machine_version=pc, or q35, takes the newest machine of the node"),
     ("cpu_type", "-H kvm:cpu_type=x86-64-v2 chooses a CPU model that most nodes have"),
