@@ -228,6 +228,7 @@ pub(crate) fn shutdown_op(number: usize) -> anyhow::Result<OpRequest> {
         no_remember: false,
         force: false,
         ignore_offline_nodes: false,
+        discard_memory: false,
     }))
 }
 

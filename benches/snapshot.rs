@@ -185,6 +185,7 @@ fn add_instance_delta(number: usize) -> anyhow::Result<ConfigDelta> {
         run_epoch: RunEpoch(1),
         async_replica: None,
         former_addresses: Vec::new(),
+        suspension: None,
         grants: Default::default(),
         open_migration: None,
         unstopped: std::collections::BTreeSet::new(),

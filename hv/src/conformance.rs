@@ -6,6 +6,7 @@
 
 mod changes;
 pub mod migration;
+mod saved_memory;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use tokio::sync::broadcast;
 use uuid::Uuid;
 
 pub use self::changes::*;
+pub use self::saved_memory::*;
 use crate::contract::capabilities::ConsoleStream;
 use crate::contract::{Device, GuestChange, GuestIntent, HvEvent, Hypervisor, StoppedBy};
 use crate::error::HvError;
@@ -139,6 +141,14 @@ macro_rules! conformance_tests {
     (@hotplug $fixture:tt) => {
         $crate::conformance_cases! { $fixture; conformance:
             hotplug_is_idempotent
+        }
+    };
+    (@saved_memory $fixture:tt) => {
+        $crate::conformance_cases! { $fixture; conformance:
+            a_saved_guest_continues_with_its_memory
+            a_boot_removes_the_memory_of_a_suspension
+            a_canceled_save_leaves_the_guest_running
+            a_copy_of_saved_memory_outlives_the_original
         }
     };
     (@all $fixture:tt $($capability:ident)*) => {

@@ -16,6 +16,7 @@ pub(crate) mod handover;
 pub(crate) mod live_copy;
 pub(crate) mod migration;
 pub(crate) mod overlays;
+pub(crate) mod saved_memory;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -125,6 +125,21 @@ pub enum HvError {
          shut the instance down and start it again"
     )]
     RestNotSent { reason: String },
+    /// The hypervisor could not save the memory of a guest.
+    #[error("{reason}")]
+    NotSaved { reason: String },
+    /// The save was canceled before the memory was on disk.
+    #[error("the memory was not saved; the guest keeps running")]
+    SaveCanceled,
+    /// The node does not have this memory.
+    #[error("the saved memory does not exist")]
+    NoSavedMemory,
+    /// A file with saved memory is not as it was written.
+    #[error("the saved memory in {path} is damaged: {reason}")]
+    MemoryDamaged { path: PathBuf, reason: &'static str },
+    /// The hypervisor has refused intact memory, for example because the node has other CPUs now.
+    #[error("the hypervisor has refused the saved memory: {reason}")]
+    NotLoaded { reason: String },
     /// An outgoing guest has disappeared without a record of whether it migrated.
     #[error(
         "instance {instance} was being moved from here and is gone: it either runs on the other \
@@ -304,9 +319,12 @@ impl HvError {
     pub fn code(&self) -> FaultCode {
         match self {
             Self::Invalid { .. } | Self::Unsupported { .. } => FaultCode::WrongInput,
-            Self::StopCanceled { .. } | Self::MigrationCanceled { .. } => FaultCode::Canceled,
+            Self::StopCanceled { .. } | Self::MigrationCanceled { .. } | Self::SaveCanceled => {
+                FaultCode::Canceled
+            }
             Self::NotRunning { .. }
             | Self::Switching
+            | Self::NoSavedMemory
             | Self::NoHotplug { .. }
             | Self::NotReleased { .. }
             | Self::EndsOnReset { .. }
@@ -343,6 +361,9 @@ impl HvError {
             | Self::NoThread { .. }
             | Self::NotArrived { .. }
             | Self::NotSent { .. }
+            | Self::NotSaved { .. }
+            | Self::MemoryDamaged { .. }
+            | Self::NotLoaded { .. }
             | Self::RestNotSent { .. }
             | Self::NotCopied { .. }
             | Self::NotThawed { .. }

@@ -52,6 +52,7 @@ pub use contract::migration::{
     OutgoingMigration, ParallelMigration, PostCopy, Progress,
 };
 pub use contract::overlays::Overlays;
+pub use contract::saved_memory::SavedMemory;
 pub use contract::{
     Device, EVENT_CAPACITY, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing,
     Started, StoppedBy,
@@ -74,6 +75,7 @@ pub fn record_formats() -> Vec<gantry_model::formats::Format> {
         Format::of::<kvm::GuestRecord>("guest/kvm", kvm::RECORD_VERSION),
         Format::of::<kvm::ExitRecord>("guest/kvm-exit", kvm::RECORD_VERSION),
         Format::of::<kvm::ResetRecord>("guest/kvm-reset", kvm::RECORD_VERSION),
+        Format::of::<crate::kvm::SavedRecord>("guest/kvm-saved", kvm::RECORD_VERSION),
         Format::of::<gantry_host::ProcessIdentity>("guest/kvm-process", kvm::RECORD_VERSION),
         Format::of::<managed::Guest>("guest/managed", managed::RECORD_VERSION),
         Format::of::<managed::ExitRecord>("guest/managed-exit", managed::RECORD_VERSION),

@@ -87,6 +87,7 @@ pub fn shutdown(name: &str) -> InstanceShutdown {
         no_remember: false,
         force: false,
         ignore_offline_nodes: false,
+        discard_memory: false,
     }
 }
 

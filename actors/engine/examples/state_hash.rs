@@ -112,6 +112,7 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
         run_epoch: RunEpoch(1),
         async_replica: None,
         former_addresses: Vec::new(),
+        suspension: None,
         grants: Default::default(),
         open_migration: None,
         unstopped: BTreeSet::new(),

@@ -230,6 +230,10 @@ pub enum InstanceChange {
         /// Whether to also set the admin state to up.
         remember: bool,
     },
+    /// Like `Start`, for a guest that continues from its saved memory. Marks the instance up.
+    Restore { epoch: RunEpoch },
+    /// Marks the instance as suspended, or gives up its saved memory.
+    Suspension(Option<crate::config::Suspension>),
     /// Moves the instance to another node. A guest left on the old node then has an outdated epoch.
     /// Refused unless the epoch exceeds the current one.
     Move {
@@ -318,6 +322,8 @@ impl InstanceChange {
             Self::AdminState(_)
             | Self::FormerAddresses(_)
             | Self::Start { .. }
+            | Self::Restore { .. }
+            | Self::Suspension(_)
             | Self::Move { .. }
             | Self::BeginMigration(_)
             | Self::AbandonMigration { .. }

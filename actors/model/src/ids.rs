@@ -14,7 +14,7 @@ pub struct IdError {
 }
 
 impl IdError {
-    fn new(text: &str, expected: &'static str) -> Self {
+    pub(crate) fn new(text: &str, expected: &'static str) -> Self {
         Self { text: text.chars().take(80).collect(), expected }
     }
 }
@@ -59,6 +59,8 @@ uuid_ids! {
     DiskUuid
     /// A snapshot of the disks of an instance.
     SnapshotUuid
+    /// One period in which an instance is suspended.
+    SuspensionUuid
     /// An image.
     ImageUuid
     /// A network interface.

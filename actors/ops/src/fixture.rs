@@ -127,6 +127,7 @@ pub(crate) fn instance() -> Instance {
         run_epoch: RunEpoch(3),
         async_replica: None,
         former_addresses: Vec::new(),
+        suspension: None,
         grants: Default::default(),
         open_migration: None,
         unstopped: BTreeSet::new(),
@@ -444,6 +445,12 @@ impl Fixture {
                     let spec = self.running_spec(&report);
                     movable_guest(report, spec)
                 }))
+            }
+            FactQuery::SavedGuest { memory, .. } => {
+                let saved = self.nodes.saved_guests.get(memory);
+                Fact::Movable(
+                    saved.map(|guest| movable_guest(guest.clone(), self.running_spec(guest))),
+                )
             }
             FactQuery::Guests => Fact::Guests(self.nodes.guests_on(node)),
             FactQuery::Mirror(disk) => Fact::Mirror(self.mirror_state(node, disk.uuid)),

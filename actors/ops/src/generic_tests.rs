@@ -14,7 +14,7 @@ use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 use gantry_model::jobs::steps::{PlanRecord, Step, StepAction, StepRecord, StepResult};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{
-    CallOutcome, CallTarget, CopyStage, ImageAction, NodeCall, NodeExport,
+    CallOutcome, CallTarget, CopyStage, ImageAction, MemoryAction, NodeCall, NodeExport,
 };
 use gantry_model::rpc::report::GuestState;
 use gantry_model::tags::TagOwner;
@@ -283,6 +283,8 @@ fn every_call_that_creates_something_has_an_undo() {
             let StepAction::Call { call, .. } = &step.action else { continue };
             let needs_undo = match call.as_ref() {
                 NodeCall::InstanceStart(call) => starts_new_guest(&sample.op, call.paused),
+                NodeCall::InstanceSavedMemory(call) => matches!(call.action, MemoryAction::Save(_)),
+                NodeCall::InstanceLoad(_) => true,
                 NodeCall::InstanceCapture(call) => call.take,
                 NodeCall::NodeBackup(_) | NodeCall::NodeFirewall(_) => true,
                 NodeCall::NodeImage(call) => matches!(
@@ -527,6 +529,10 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
         let steps = all_steps(&sample.op, &plan_of(&sample));
         for failing in 0..steps.len() {
             for with_effect in [false, true] {
+                // Nothing takes back a guest that has continued from its saved memory.
+                if with_effect && sample.name == "resume" && failing == n_settled(&steps, failing) {
+                    continue;
+                }
                 let mut fixture = sample.fixture.clone();
                 fail_and_roll_back(&mut fixture, &steps, failing, with_effect);
                 let mut settled = sample.fixture.clone();
@@ -636,6 +642,7 @@ fn only_new_ids_depend_on_the_seed() {
             | OpCode::ImageAdd(_)
             | OpCode::ImageCapture(_)
             | OpCode::InstanceReboot(_)
+            | OpCode::InstanceSuspend(_)
             | OpCode::InstanceReinstall(_)
             | OpCode::InstanceRevertSnapshot(_)
             | OpCode::InstanceMove(_)

@@ -239,7 +239,27 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
     let plan = catch_unit_panic(op, "check", decide)
         .map_err(|fault| recycle_bin::explain(fault, op, state))?;
     adoption::check_plan(op, &plan, state)?;
+    check_keeps_saved_memory(op, &plan, state)?;
     Ok(PlanRecord { claims: projects::plan_claims(op, &plan, state, facts.now)?, ..plan })
+}
+
+/// Refuses a plan that would outdate the memory of a suspended instance, unless it gives that
+/// memory up first. So a logical unit need not know about suspended instances.
+fn check_keeps_saved_memory(
+    op: &OpCode,
+    plan: &PlanRecord,
+    state: &ClusterState,
+) -> Result<(), Fault> {
+    if state.suspended_instances().is_empty() {
+        return Ok(());
+    }
+    // Some opcodes cannot name all of their steps without the answers of nodes.
+    let first_steps = || catch_unit_panic(op, "next", || Ok(decode_plan(op, plan)?.steps(&[])));
+    let steps = planned_steps(op, plan).or_else(|_| first_steps())?;
+    match state.find_outdated_suspension(&steps) {
+        Some(instance) => Err(steps::saved_memory::suspended_fault(instance)),
+        None => Ok(()),
+    }
 }
 
 /// Returns the next step of an opcode, or its result.

@@ -11,6 +11,7 @@ pub(super) mod model;
 pub(super) mod notifications;
 pub(super) mod private_networks;
 mod recycle_bin;
+pub(crate) mod saved_memory;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -212,6 +213,7 @@ pub(super) fn shutdown() -> InstanceShutdown {
         no_remember: false,
         force: false,
         ignore_offline_nodes: false,
+        discard_memory: false,
     }
 }
 
@@ -479,6 +481,7 @@ fn build_all() -> Vec<Sample> {
         async_replicas::all(),
         backups::all(),
         recycle_bin::all(),
+        saved_memory::all(),
     ]
     .concat();
     for mut sample in samples.clone() {

@@ -204,6 +204,7 @@ fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
 fn is_pinned(instance: &Map<String, Value>, unresponsive: &BTreeSet<String>) -> bool {
     let node = instance.get("pnode").and_then(Value::as_str);
     is_null(instance, "status")
+        || instance.get("status") == Some(&json!("ADMIN_suspended"))
         || instance.get("live_migration") == Some(&json!(false))
         || node.is_some_and(|node| unresponsive.contains(node))
 }

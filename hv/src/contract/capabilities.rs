@@ -40,6 +40,8 @@ pub struct Capabilities<'a> {
     pub disk_resize: Option<&'a dyn DiskResize>,
     /// A running guest can migrate to another node.
     pub live_migration: Option<&'a dyn LiveMigration>,
+    /// The memory of a guest can be saved to a file, and loaded again.
+    pub saved_memory: Option<&'a dyn crate::SavedMemory>,
     /// A running guest can be quiesced, so that it briefly stops writing.
     pub quiesce: Option<&'a dyn Quiesce>,
     /// The disks of a running guest can be copied.
@@ -104,6 +106,11 @@ impl dyn Hypervisor {
     /// See [`Overlays`](crate::Overlays).
     pub fn overlays(&self) -> Result<&dyn crate::Overlays, HvError> {
         self.require(self.capabilities().overlays, "start a guest during its restore")
+    }
+
+    /// See [`SavedMemory`](crate::SavedMemory).
+    pub fn saved_memory(&self) -> Result<&dyn crate::SavedMemory, HvError> {
+        self.require(self.capabilities().saved_memory, "save the memory of a guest")
     }
 
     /// See [`Hotplug`].

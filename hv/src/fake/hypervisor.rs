@@ -37,7 +37,7 @@ pub(super) const VERSION: &str = "fake hypervisor: guests are records";
 /// The hypervisor of one node in a [`FakeGuestStore`].
 pub struct FakeHypervisor {
     pub(super) guest_store: FakeGuestStore,
-    node: String,
+    pub(super) node: String,
     pub(super) watch: Arc<Subscription>,
 }
 
@@ -52,8 +52,7 @@ impl FakeHypervisor {
     /// takes over the events from an earlier hypervisor of the same node.
     #[must_use]
     pub fn new(guest_store: &FakeGuestStore, node: &str) -> Self {
-        let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
-        let node: String = node.chars().map(sanitize).collect();
+        let node = sanitize_node_name(node);
         let (events, _) = broadcast::channel(EVENT_CAPACITY);
         let watch = Arc::new(Subscription { events, attached: Mutex::default() });
         guest_store.subscribe(&node, &watch);
@@ -270,6 +269,10 @@ impl FakeHypervisor {
     }
 }
 
+pub(super) fn sanitize_node_name(node: &str) -> String {
+    node.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_")
+}
+
 fn describe_effect(effect: FakeEffect) -> &'static str {
     match effect {
         FakeEffect::Create => "creation",
@@ -279,6 +282,7 @@ fn describe_effect(effect: FakeEffect) -> &'static str {
         FakeEffect::Reset => "reset",
         FakeEffect::Accept => "acceptance",
         FakeEffect::Transfer => "transfer",
+        FakeEffect::Save => "saving of the memory",
         FakeEffect::ResizeDisk => "new size of a disk",
         FakeEffect::Change => "change of memory or devices",
         FakeEffect::Resume => "resumption",
@@ -353,6 +357,7 @@ impl Hypervisor for FakeHypervisor {
             hotplug: Some(self),
             disk_resize: Some(self),
             live_migration: Some(self),
+            saved_memory: Some(self),
             ..Capabilities::default()
         }
     }

@@ -138,6 +138,18 @@ impl FakeHypervisor {
     }
 }
 
+pub(super) fn describe_guest(guest: FakeGuest) -> MovableGuest {
+    MovableGuest {
+        non_live_reason: None,
+        supports_channels: false,
+        report: guest_report(&guest),
+        machine: None,
+        version: VERSION.to_owned(),
+        compatible_versions: CompatibleVersions::Same,
+        spec: guest.spec,
+    }
+}
+
 impl LiveMigration for FakeHypervisor {
     fn check_movable(
         &self,
@@ -145,15 +157,7 @@ impl LiveMigration for FakeHypervisor {
     ) -> BoxFuture<'_, Result<Option<MovableGuest>, HvError>> {
         Box::pin(async move {
             let guest = self.lookup(instance).await?.guest;
-            Ok(guest.map(|guest| MovableGuest {
-                non_live_reason: None,
-                supports_channels: false,
-                report: guest_report(&guest),
-                machine: None,
-                version: VERSION.to_owned(),
-                compatible_versions: CompatibleVersions::Same,
-                spec: guest.spec,
-            }))
+            Ok(guest.map(describe_guest))
         })
     }
 

@@ -12,6 +12,7 @@ mod hypervisor;
 mod migration;
 mod outage;
 mod resize;
+mod saved_memory;
 mod store;
 
 pub use hypervisor::FakeHypervisor;

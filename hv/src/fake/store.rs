@@ -39,6 +39,8 @@ pub enum FakeEffect {
     Accept,
     /// Stops the guest on the source and hands its memory to the target.
     Transfer,
+    /// Stops the guest and saves its memory.
+    Save,
     /// Tells the guest the new size of a disk.
     ResizeDisk,
     /// Changes the memory or devices of a running guest.
@@ -231,6 +233,14 @@ impl FakeGuestStore {
         .await
     }
 
+    /// How often the guests of an instance have booted.
+    ///
+    /// # Errors
+    /// `Io` or `NoThread` if the store's records cannot be accessed.
+    pub async fn n_boots(&self, instance: InstanceUuid) -> Result<u64, HvError> {
+        self.with_lock(move |store| Ok(store.get(&format!("boots.{instance}"))?.unwrap_or(0))).await
+    }
+
     /// Returns all existing guests, sorted by instance and node.
     ///
     /// # Errors
@@ -335,16 +345,16 @@ pub(super) enum Shutdown {
 /// Exclusive access to the store.
 pub(super) struct LockedStore<'w, 'r> {
     guest_store: &'w FakeGuestStore,
-    records: &'w mut Records<'r>,
+    pub(super) records: &'w mut Records<'r>,
 }
 
 impl LockedStore<'_, '_> {
-    fn get<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
+    pub(super) fn get<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         let Some(bytes) = self.records.get(name)? else { return Ok(None) };
         gantry_wire::decode(&bytes).map(Some).map_err(io::Error::other)
     }
 
-    fn put<T: Serialize>(&mut self, name: &str, value: &T) -> io::Result<()> {
+    pub(super) fn put<T: Serialize>(&mut self, name: &str, value: &T) -> io::Result<()> {
         let bytes = gantry_wire::encode(value).map_err(io::Error::other)?;
         self.records.put(name, &bytes)
     }
@@ -480,6 +490,7 @@ impl LockedStore<'_, '_> {
         instance: InstanceUuid,
         epoch: RunEpoch,
     ) -> io::Result<()> {
+        self.discard_suspensions(node, instance)?;
         let begun_name = format!("begun.{instance}");
         let latest: Option<LatestStart> = self.get(&begun_name)?;
         if let Some(latest) = latest.as_ref().filter(|latest| latest.epoch >= epoch) {
@@ -494,6 +505,12 @@ impl LockedStore<'_, '_> {
             self.put(&begun_name, &LatestStart { epoch, node: node.to_owned() })?;
         }
         Ok(())
+    }
+
+    /// The epoch of the newest start of an instance that has executed anywhere.
+    pub(super) fn latest_epoch(&self, instance: InstanceUuid) -> io::Result<Option<RunEpoch>> {
+        let latest: Option<LatestStart> = self.get(&format!("begun.{instance}"))?;
+        Ok(latest.map(|latest| latest.epoch))
     }
 
     /// Records a violation if a start with a higher epoch has already executed.

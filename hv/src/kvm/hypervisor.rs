@@ -543,6 +543,7 @@ impl Hypervisor for KvmHypervisor {
             hotplug: Some(self),
             disk_resize: Some(self),
             live_migration: Some(self),
+            saved_memory: Some(self),
             quiesce: Some(self),
             live_copy: Some(self),
             fleecing: Some(self),

@@ -7,8 +7,10 @@
 
 pub(crate) mod blockers;
 mod convergence;
+pub(crate) mod memory_files;
 pub(crate) mod multifd;
 pub(crate) mod post_copy;
+mod saved_memory;
 mod switchover;
 pub(crate) mod versions;
 
@@ -114,6 +116,18 @@ impl KvmHypervisor {
         let Some(attached) = self.refresh_slot(&self.run_dir(instance), &mut slot).await? else {
             return Ok(None);
         };
+        let movable = self.describe_guest(attached).await?;
+        if movable.as_ref().is_some_and(|guest| guest.report.state == GuestState::Paused) {
+            check_not_quiesced(attached)?;
+        }
+        Ok(movable)
+    }
+
+    /// Returns `None` if the guest has exited meanwhile.
+    async fn describe_guest(
+        &self,
+        attached: &AttachedGuest,
+    ) -> Result<Option<MovableGuest>, HvError> {
         let get_machine_type = QomGet { path: "/machine", property: "type" };
         let machine = attached.execute(get_machine_type).await?;
         let machine = machine.strip_suffix("-machine");
@@ -129,9 +143,6 @@ impl KvmHypervisor {
         // migrate again: the rollback would resume it, although it may run on its first target.
         if attached.execute(QueryStatus).await?.status == RunState::Postmigrate {
             report.state = GuestState::Moved;
-        }
-        if report.state == GuestState::Paused {
-            check_not_quiesced(attached)?;
         }
         Ok(Some(MovableGuest {
             report,

@@ -29,6 +29,8 @@ pub use hypervisor::{KvmConfig, KvmHypervisor};
 pub use lifecycle::probe::{AcceleratorChoice, ProbeError, try_kvm};
 pub use lifecycle::records::{DiskOperations, GuestRecord};
 pub use lifecycle::taps::NETWORK_SCRIPTS;
+#[cfg(feature = "schema")]
+pub(crate) use migration::memory_files::SavedRecord;
 pub use qmp::{LINE_BYTES_MAX, QmpClient, QmpEvent};
 pub use run_dir::RunDir;
 pub use sandbox::run_as::Isolation;

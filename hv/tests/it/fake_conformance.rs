@@ -61,7 +61,7 @@ mod in_memory {
         FakeFixture::new(Box::new(move || guest_store.clone()))
     }
 
-    gantry_hv::conformance_tests!(fixture; console reset pause balloon hotplug);
+    gantry_hv::conformance_tests!(fixture; console reset pause balloon hotplug saved_memory);
 }
 
 mod in_a_directory {
@@ -75,5 +75,5 @@ mod in_a_directory {
         }))
     }
 
-    gantry_hv::conformance_tests!(fixture; console reset pause balloon hotplug);
+    gantry_hv::conformance_tests!(fixture; console reset pause balloon hotplug saved_memory);
 }

@@ -4,4 +4,6 @@
 
 use crate::kvm_fixture::KvmFixture;
 
-gantry_hv::conformance_tests!(KvmFixture::new, ignore = "needs QEMU"; console reset pause hotplug);
+gantry_hv::conformance_tests!(
+    KvmFixture::new, ignore = "needs QEMU"; console reset pause hotplug saved_memory
+);

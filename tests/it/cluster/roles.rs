@@ -410,7 +410,8 @@ fn local_overrides_are_accepted_only_from_the_node_itself() {
         let victim = MachineNumber(2);
         let impostor = cluster.client_as(Role::Node, victim);
         let node = cluster.node(victim);
-        let report = ReportLocal { node, actions: Vec::new(), known: Vec::new() };
+        let report =
+            ReportLocal { node, actions: Vec::new(), known: Vec::new(), saved_memory: Vec::new() };
         let answer = impostor.ask(&cluster_path(), &report, Duration::from_secs(10)).await;
         let fault = answer.expect("it is answered").expect_err("not from the node itself");
         assert!(fault.retryable, "{fault:?}");
@@ -491,6 +492,7 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("INSTANCE_RESOLVE_SPLIT_BRAIN", json!({ "instance_name": "web1", "keep_node": node })),
         ("INSTANCE_HAND_OVER", json!({ "instance_name": "web1" })),
         ("INSTANCE_CLONE", json!({ "instance_name": "web1", "new_name": "web9" })),
+        ("INSTANCE_SUSPEND", json!({ "instance_name": "web1" })),
         ("INSTANCE_TAKE_SNAPSHOT", json!({ "instance_name": "web1" })),
         ("INSTANCE_REVERT_SNAPSHOT", json!({ "instance_name": "web1", "snapshot_name": "a" })),
         ("INSTANCE_SET_REPLICA", json!({ "instance_name": "web1", "remove": true })),

@@ -162,6 +162,16 @@ pub struct Start {
 pub struct Stop {
     /// How long it may take to shut down; 0 cuts its power. The default is 120.
     pub timeout_s: Option<u32>,
+    /// Required for a suspended instance: deletes its saved memory.
+    pub discard_memory: bool,
+}
+
+/// How to end a running guest before it boots again.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Reboot {
+    /// How long it may take to shut down; 0 cuts its power. The default is 120.
+    pub timeout_s: Option<u32>,
 }
 
 /// Moves an instance to another node. A guest keeps running, and local disks are copied.

@@ -7,7 +7,8 @@ use uuid::Uuid;
 use crate::{Disk, Interface, Parameters, Right, Snapshot, Time};
 
 /// The actual state of an instance, compared with the wanted one. `failed` should run but does not,
-/// `unexpectedly_running` is the opposite, and `offline` must not be started.
+/// `unexpectedly_running` is the opposite, and `offline` must not be started. A `suspended`
+/// instance continues from its saved memory when it is started.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -20,6 +21,7 @@ pub enum InstanceStatus {
     NodeOffline,
     Unknown,
     Running,
+    Suspended,
     Stopped,
     StoppedByGuest,
     Offline,

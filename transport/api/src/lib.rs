@@ -50,8 +50,8 @@ pub use self::envelope::{List, Object, Page, Parameters, Problem};
 pub use self::history::{HistoryEntry, JobEvent, ObjectEvent};
 pub use self::images::{Image, ImageKind, NewImage, NewTemplate};
 pub use self::instance_changes::{
-    Failover, GuestLogin, InstancePatch, Migration, NewClone, NewInstance, Profile, Reinstallation,
-    Rename, Start, Stop,
+    Failover, GuestLogin, InstancePatch, Migration, NewClone, NewInstance, Profile, Reboot,
+    Reinstallation, Rename, Start, Stop,
 };
 pub use self::instances::{
     Instance, InstanceItem, InstanceOrder, InstanceStatus, Parameter, PendingChange,

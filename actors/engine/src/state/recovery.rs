@@ -128,6 +128,8 @@ impl ClusterState {
                 let instance = Arc::make_mut(instance);
                 let others = hosts.iter().copied().filter(|node| *node != instance.primary);
                 instance.unstopped = others.collect();
+                // Its disks may have changed since its memory was saved.
+                instance.suspension = None;
                 // The disk may have finished growing since, and a guest may have used the space.
                 let growths = instance.disks.iter_mut().filter_map(|disk| disk.growth.as_mut());
                 for growth in growths {

@@ -301,12 +301,13 @@ fn check_queries(queries: &Queries, current: &ClusterState, may_submit: bool) ->
     }
 }
 
-/// Whether a migration asks its target about the guest as it runs. Those parameters come from the
-/// guest's node, and not from the client.
+/// Whether a node is asked about the guest as it runs, or as it was saved. Those parameters come
+/// from the guest's node, and not from the client.
 fn is_about_running_guest(query: &FactQuery, facts: &Facts) -> bool {
     let FactQuery::CanRun(spec) = query else { return false };
     facts.answers.iter().any(|(_, asked, _)| {
-        matches!(asked, FactQuery::Movable { instance, .. } if *instance == spec.instance)
+        matches!(asked, FactQuery::Movable { instance, .. } | FactQuery::SavedGuest { instance, .. }
+            if *instance == spec.instance)
     })
 }
 
@@ -320,6 +321,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
         | FactQuery::MasterTasks
         | FactQuery::Guest { .. }
         | FactQuery::Movable { .. }
+        | FactQuery::SavedGuest { .. }
         | FactQuery::Guests
         | FactQuery::Mirror(_)
         | FactQuery::DiskCapacity(_)

@@ -96,7 +96,7 @@ impl Handler<ReportLocal> for ClusterActor {
         if let Err(fault) = check_not_forwarded(ctx) {
             return reply.send(Err(fault));
         }
-        let ReportLocal { node, actions, known } = message;
+        let ReportLocal { node, actions, known, saved_memory } = message;
         if !self.is_sent_by(node, ctx) {
             let text =
                 format!("node {node} is not in the cluster, or the report came from another node");
@@ -118,7 +118,8 @@ impl Handler<ReportLocal> for ClusterActor {
             |id| state.instances.get(&id).is_some_and(|instance| instance.primary == node);
         let left = known.into_iter().filter(|(instance, _)| !is_primary_node(*instance)).collect();
         let term = self.context.term;
-        let ack = LocalReportAck { term, left };
+        let obsolete_memory = state.obsolete_memory(node, saved_memory);
+        let ack = LocalReportAck { term, left, obsolete_memory };
         if instances.is_empty() {
             return reply.send(Ok(ack));
         }

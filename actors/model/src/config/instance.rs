@@ -8,7 +8,7 @@ use crate::config::async_replica::AsyncReplica;
 use crate::config::machine::Machine;
 use crate::config::running::Grants;
 use crate::config::{Address, Disk, DiskTemplate, Nic, Replica, Snapshot, Volume};
-use crate::config::{InstanceSettings, RateLimits};
+use crate::config::{InstanceSettings, MemoryId, RateLimits, Suspension};
 use crate::ids::{InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial};
 use crate::names::InstanceName;
 use crate::opcodes::DiskRequest;
@@ -96,6 +96,9 @@ pub struct Instance {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_addresses: Vec<(NetworkUuid, Address)>,
     pub admin_state: AdminState,
+    /// Set while the next start continues the guest from its saved memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspension: Option<Suspension>,
     /// Increases whenever the instance is started or moved to another node. A guest with an older
     /// epoch must not run.
     pub run_epoch: RunEpoch,
@@ -198,6 +201,11 @@ impl Instance {
         self.network_port
             .into_iter()
             .chain(self.disks.iter().flat_map(|disk| disk.location.ports()))
+    }
+
+    /// The saved memory that the instance needs, each with the node that has it.
+    pub fn saved_memory(&self) -> impl Iterator<Item = (NodeUuid, MemoryId)> {
+        self.suspension.iter().map(|suspension| (self.primary, suspension.memory()))
     }
 
     /// The migration that still needs `migrate --cleanup`, if any.

@@ -39,6 +39,7 @@ pub mod replicas;
 pub mod repository_key;
 pub mod reserves;
 pub mod running;
+mod saved_memory;
 mod settings;
 mod snapshot;
 mod transfers;
@@ -74,6 +75,7 @@ pub use policy::{
 };
 pub use policy_violation::PolicyViolation;
 pub use rate_limits::RateLimits;
+pub use saved_memory::{MemoryId, Suspension};
 pub use settings::{
     COLLECTORS, COMPRESSION_TOOLS, ClusterSettings, Collector, DISK_STATE_KEYS, HV_STATE_KEYS,
     JobPlacement, WatcherPause,

@@ -10,7 +10,8 @@ use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::jobs::hook_plan::HookPlan;
 use crate::jobs::locks::{LockMode, LockName};
 use crate::rpc::calls::{
-    CallOutcome, CallWithAnswer, CopyStage, MigrationStage, NodeCall, ReplicaStage, SnapshotAction,
+    CallOutcome, CallWithAnswer, CopyStage, MemoryAction, MigrationStage, NodeCall, ReplicaStage,
+    SnapshotAction,
 };
 use crate::units::Millis;
 
@@ -108,8 +109,8 @@ impl StepAction {
         }
     }
 
-    /// The node and the instance, if this call waits for a guest: to shut down, to migrate, to have
-    /// its disks copied or dumped, or to be installed. Such a call can be interrupted.
+    /// The node and the instance, if this call waits for a guest: to shut down, to migrate, to be
+    /// saved, to have its disks copied or dumped, or to be installed. It can be interrupted.
     #[must_use]
     pub fn awaits_guest(&self) -> Option<(NodeUuid, InstanceUuid)> {
         let Self::Call { node, call } = self else { return None };
@@ -130,6 +131,9 @@ impl StepAction {
                 if run.script != crate::config::os::OsScript::Rename =>
             {
                 Some((*node, run.instance))
+            }
+            NodeCall::InstanceSavedMemory(call) if matches!(call.action, MemoryAction::Save(_)) => {
+                Some((*node, call.instance))
             }
             NodeCall::InstanceRunHelper(helper) => Some((*node, helper.spec.instance)),
             NodeCall::InstanceAwaitBoot(boot) => Some((*node, boot.instance)),

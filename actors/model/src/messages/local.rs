@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ConsoleChunk, ReadConsole, WriteConsole};
+use crate::config::MemoryId;
 use crate::errors::Fault;
 use crate::ids::{InstanceUuid, MasterTerm, NodeUuid, RunEpoch};
 use crate::names::{InstanceName, NodeName};
@@ -172,9 +173,11 @@ pub struct ReportLocal {
     pub actions: Vec<LocalAction>,
     /// The epoch of each instance whose last start the node has stored.
     pub known: Vec<(InstanceUuid, RunEpoch)>,
+    /// All saved memory that the node has.
+    pub saved_memory: Vec<(InstanceUuid, MemoryId)>,
 }
 
-/// The answer to [`ReportLocal`]: the stored starts that the node must delete.
+/// The answer to [`ReportLocal`]: what the node must delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LocalReportAck {
@@ -182,6 +185,8 @@ pub struct LocalReportAck {
     pub term: MasterTerm,
     /// The entries of `known` whose instance no longer belongs to the node.
     pub left: Vec<(InstanceUuid, RunEpoch)>,
+    /// The entries of `saved_memory` that nothing needs.
+    pub obsolete_memory: Vec<(InstanceUuid, MemoryId)>,
 }
 
 /// Asks the master whether it has a quorum. It answers once a majority of Raft members confirms.

@@ -120,6 +120,7 @@ impl InstanceShutdown {
             no_remember: false,
             force: false,
             ignore_offline_nodes: false,
+            discard_memory: false,
         }
     }
 

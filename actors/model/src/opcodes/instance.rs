@@ -367,9 +367,18 @@ opcode! {
         force: bool,
         /// If the primary node is offline, only change the configured state.
         ignore_offline_nodes: bool,
+        /// If the instance is suspended, delete its saved memory. Not in Ganeti.
+        discard_memory: bool,
     }
     only {
         admin_state_source: "admin",
+    }
+}
+
+opcode! {
+    /// Saves the memory of a guest on its node, and ends the guest. The next start continues it.
+    InstanceSuspend(instance_name) {
+        instance_name: InstanceName as Existing,
     }
 }
 

@@ -70,7 +70,7 @@ pub use instance::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceChangeGroup, InstanceCreate,
     InstanceFailover, InstanceGrowDisk, InstanceHandOver, InstanceMigrate, InstanceMultiAlloc,
     InstanceReboot, InstanceReinstall, InstanceRemove, InstanceRename, InstanceSetParams,
-    InstanceShutdown, InstanceStartup, RebootType, SHUTDOWN_TIMEOUT,
+    InstanceShutdown, InstanceStartup, InstanceSuspend, RebootType, SHUTDOWN_TIMEOUT,
 };
 pub use network::{
     NetworkAdd, NetworkAddForward, NetworkConnect, NetworkCreate, NetworkDisconnect, NetworkRemove,
@@ -472,6 +472,8 @@ opcodes! {
     InstanceStartup = "OP_INSTANCE_STARTUP", "instance/startup";
     /// Stops an instance.
     InstanceShutdown = "OP_INSTANCE_SHUTDOWN", "instance/shutdown";
+    /// Suspends an instance to disk.
+    InstanceSuspend = "OP_INSTANCE_SUSPEND", "instance/suspend";
     /// Waits between two ranks of the start order.
     InstanceOrderWait = "OP_INSTANCE_ORDER_WAIT", "instance/order_wait";
     /// Restarts an instance.

@@ -43,6 +43,8 @@ words! {
         Running = "running",
         /// It is marked as stopped, and does not run.
         AdminDown = "ADMIN_down",
+        /// Its memory is saved on its node, and the next start continues it. Not in Ganeti.
+        AdminSuspended = "ADMIN_suspended",
         /// It is marked offline, and does not run.
         AdminOffline = "ADMIN_offline",
         /// It was shut down from inside, which the cluster allows.
@@ -111,6 +113,13 @@ impl InstanceStatus {
     /// Whether the status starts with `ERROR`: something is wrong with the instance or its node.
     #[must_use]
     pub fn is_error(self) -> bool {
-        !matches!(self, Self::Running | Self::AdminDown | Self::AdminOffline | Self::UserDown)
+        !matches!(
+            self,
+            Self::Running
+                | Self::AdminDown
+                | Self::AdminSuspended
+                | Self::AdminOffline
+                | Self::UserDown
+        )
     }
 }

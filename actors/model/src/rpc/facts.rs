@@ -11,7 +11,7 @@ use crate::config::exports::FoundExport;
 use crate::config::os::OsDefinition;
 use crate::config::private_network::NodePort;
 use crate::config::trust::{CaRecord, SealedSecret};
-use crate::config::{GuestSpec, MirrorState, Subnet, Volume};
+use crate::config::{GuestSpec, MemoryId, MirrorState, Subnet, Volume};
 use crate::fence_agent::FenceAgent;
 use crate::hooks::HookScripts;
 use crate::ids::{InstanceUuid, NodeUuid};
@@ -63,6 +63,8 @@ pub enum FactQuery {
     Guest { instance: InstanceUuid, hypervisor: HypervisorKind },
     /// Like `Guest`, with the spec that the guest runs with and the versions it can migrate to.
     Movable { instance: InstanceUuid, hypervisor: HypervisorKind },
+    /// Like `Movable`, for the guest as it was when its memory was saved.
+    SavedGuest { instance: InstanceUuid, hypervisor: HypervisorKind, memory: MemoryId },
     /// The current state of all guests, fetched from the hypervisors.
     Guests,
     /// Whether the node could run this guest: the hypervisor and the disks exist, and the
@@ -161,6 +163,7 @@ impl FactQuery {
             Self::Guest { .. } | Self::Movable { .. } | Self::Guests | Self::CallOutput { .. } => {
                 "query its hypervisor"
             }
+            Self::SavedGuest { .. } => "read saved memory",
             Self::CanRun(_) => "check the disks and parameters of a guest",
             Self::Mirror(_) => "inspect a disk replica",
             Self::DiskCapacity(_)
@@ -345,6 +348,10 @@ typed_queries! {
     /// [`FactQuery::Movable`].
     movable(instance: InstanceUuid, hypervisor: HypervisorKind) -> Option<Box<MovableGuest>>
         = FactQuery::Movable { instance, hypervisor }, Fact::Movable(guest) => guest;
+    /// [`FactQuery::SavedGuest`].
+    saved_guest(instance: InstanceUuid, hypervisor: HypervisorKind, memory: MemoryId)
+        -> Option<Box<MovableGuest>>
+        = FactQuery::SavedGuest { instance, hypervisor, memory }, Fact::Movable(guest) => guest;
     /// [`FactQuery::Guests`].
     guests() -> Vec<GuestReport> = FactQuery::Guests, Fact::Guests(guests) => guests;
     /// [`FactQuery::CanRun`]; the answer is a list of warnings.

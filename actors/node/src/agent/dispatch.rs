@@ -75,7 +75,10 @@ impl Dispatch for Subjects {
 
     fn end_superseded_work(&self, call: &NodeCall) {
         let CallTarget::Instance(instance) = call.target() else { return };
-        if matches!(call, NodeCall::InstanceStart(_) | NodeCall::InstanceStop(_)) {
+        if matches!(
+            call,
+            NodeCall::InstanceStart(_) | NodeCall::InstanceLoad(_) | NodeCall::InstanceStop(_)
+        ) {
             self.host.backups.forget(instance);
         }
         if !matches!(call, NodeCall::InstanceMigrate(_)) {

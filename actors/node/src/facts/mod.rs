@@ -16,11 +16,11 @@ use dns_lookup::AddrInfoHints;
 use gantry_backup::OpenRepository;
 use gantry_hv::{GuestMemory, KernelView, Resources};
 use gantry_model::config::disks::StoragePool;
-use gantry_model::config::{DiskTemplate, GuestSpec, Volume};
+use gantry_model::config::{DiskTemplate, GuestSpec, MemoryId, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::HypervisorKind;
-use gantry_model::rpc::facts::{Fact, FactQuery};
+use gantry_model::rpc::facts::{Fact, FactQuery, MovableGuest};
 use gantry_model::rpc::report::{GuestReport, NodeInfo};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_storage::ImageFile;
@@ -134,6 +134,9 @@ async fn answer_query(sources: &FactSources, query: FactQuery, known_guests: Kno
         FactQuery::Host { name, must_be_free } => resolve_host(env, name, *must_be_free).await,
         FactQuery::Movable { instance, hypervisor } => {
             query_movable(env, *hypervisor, *instance).await
+        }
+        FactQuery::SavedGuest { instance, hypervisor, memory } => {
+            query_saved_guest(env, *hypervisor, *instance, *memory).await
         }
         FactQuery::Guests => query_guests(env).await,
         FactQuery::CanRun(spec) => can_run(sources, spec, &known_guests).await,
@@ -274,13 +277,30 @@ async fn query_movable(
     };
     let found =
         handle.guard(GUEST_TIMEOUT, async { migration.check_movable(instance).await }).await?;
-    let mut found = found.map_err(|error| guest_fault(&error, attempted))?;
+    found.map(movable_fact).map_err(|error| guest_fault(&error, attempted))
+}
+
+async fn query_saved_guest(
+    env: &NodeEnv,
+    kind: HypervisorKind,
+    instance: InstanceUuid,
+    memory: MemoryId,
+) -> Result<Fact, Fault> {
+    let attempted = "read the saved memory of the guest";
+    let handle = env.hypervisor_handle(kind, attempted)?;
+    let inspect =
+        async { handle.hypervisor.saved_memory()?.inspect_memory(instance, memory).await };
+    let found = handle.guard(ANSWER_TIMEOUT, inspect).await?;
+    found.map(movable_fact).map_err(|error| guest_fault(&error, attempted))
+}
+
+fn movable_fact(mut found: Option<MovableGuest>) -> Fact {
     if let Some(guest) = &mut found {
         // The answer may be stored in the log, and private parameters are in plain text here.
         guest.spec.metadata = None;
         guest.spec.host_key_seed = Default::default();
     }
-    Ok(Fact::Movable(found.map(Box::new)))
+    Fact::Movable(found.map(Box::new))
 }
 
 /// Lists all guests. Fails if any guest is unreadable, because it may be the one that matters.

@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use gantry_model::config::MemoryId;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{LocalAction, LocalActionKind, LocalActionOutcome};
@@ -18,7 +19,7 @@ use gantry_model::rpc::calls::{CallOutcome, InstanceStart, InstanceStop};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 
-use super::GuestHost;
+use super::{GuestHost, saved_memory};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
@@ -102,6 +103,18 @@ async fn start(
         };
         let text = format!(
             "a disk of instance {} {reason}; start the instance with `gnt-instance startup`",
+            spec.name
+        );
+        return refuse(FaultCode::WrongState, text);
+    }
+    let handle = env.hypervisor_handle(spec.hvparams.kind(), "look for saved memory")?;
+    let is_suspension = |(owner, memory): &(InstanceUuid, MemoryId)| {
+        *owner == instance && matches!(memory, MemoryId::Suspension(_))
+    };
+    if !is_paused && saved_memory::list(handle).await?.iter().any(is_suspension) {
+        let text = format!(
+            "instance {} is suspended, and only the master knows whether its memory is still \
+             valid; start it with `gnt-instance startup`",
             spec.name
         );
         return refuse(FaultCode::WrongState, text);

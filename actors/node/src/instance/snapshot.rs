@@ -26,7 +26,7 @@ use crate::faults::{disk_fault, guest_fault};
 use crate::hypervisor::copies::{await_copies, release_guest};
 
 /// The deadline of a copy, longer than any copy takes. The call's timeout ends a copy that stalls.
-const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 const ERROR_CONTEXT: &str = "take the snapshot";
 

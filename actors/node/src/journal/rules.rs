@@ -6,7 +6,9 @@ use gantry_model::fault_injection::{self, Guard};
 use gantry_model::ids::{JobAttempt, JobId, MasterTerm, Revision, RunEpoch};
 use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::messages::CallNode;
-use gantry_model::rpc::calls::{InstanceAccept, InstanceChangeOwner, InstanceStart, NodeCall};
+use gantry_model::rpc::calls::{
+    InstanceAccept, InstanceChangeOwner, InstanceLoad, InstanceStart, NodeCall,
+};
 use gantry_model::units::Timestamp;
 use redb::ReadableTable;
 
@@ -115,6 +117,7 @@ pub(super) fn begin(
 fn claim_epoch(tables: &mut Tables<'_>, call: &NodeCall, now: Timestamp) -> Result<(), RuleError> {
     let (NodeCall::InstanceStart(InstanceStart { spec, .. })
     | NodeCall::InstanceChangeOwner(InstanceChangeOwner { spec, .. })
+    | NodeCall::InstanceLoad(InstanceLoad { spec, .. })
     | NodeCall::InstanceAccept(InstanceAccept { spec, .. })) = call
     else {
         return Ok(());

@@ -22,10 +22,18 @@ use gantry_storage::conformance::{bootable_image, new_disk};
 use gantry_storage::fake::{FakeReplica, FakeStorage, FakeStoreEffect};
 use gantry_wire::AskError;
 
-use crate::every_call::every_call;
+use crate::every_call::{every_call, save};
 use crate::fixture::{
-    Fixture, NODE, Node, disk, message, migrate, replica, resent_message, spec, start, step,
+    Fixture, NODE, Node, disk, message, migrate, replica, resent_message, spec, start, step, stop,
 };
+
+async fn run_setup(node: &Node, calls: [NodeCall; 3]) {
+    for (op_idx, call) in (0..).zip(calls) {
+        let mut message = message(0, call);
+        message.step.op_idx = op_idx;
+        node.call_ok(&message).await;
+    }
+}
 
 async fn start_and_grow(fixture: &Fixture, node: &Node, grown: &Volume) {
     let spec = GuestSpec { disks: vec![disk(fixture)], ..spec(1) };
@@ -34,11 +42,7 @@ async fn start_and_grow(fixture: &Fixture, node: &Node, grown: &Volume) {
         InstanceStart { spec, paused: false }.into(),
         DiskGrow { disk: grown.clone() }.into(),
     ];
-    for (op_idx, call) in (0..).zip(calls) {
-        let mut message = message(0, call);
-        message.step.op_idx = op_idx;
-        node.call_ok(&message).await;
-    }
+    run_setup(node, calls).await;
 }
 
 async fn create_disk_and_guest(fixture: &Fixture, node: &Node) {
@@ -52,11 +56,7 @@ async fn create_disk_and_source(fixture: &Fixture, node: &Node, from: &Volume) {
     let write = DiskWriteImage { disk: from.clone(), image };
     let calls: [NodeCall; 3] =
         [new_disk(&disk(fixture)).into(), new_disk(from).into(), write.into()];
-    for (op_idx, call) in (0..).zip(calls) {
-        let mut message = message(0, call);
-        message.step.op_idx = op_idx;
-        node.call_ok(&message).await;
-    }
+    run_setup(node, calls).await;
 }
 
 /// Sets up the guests and disks so that the call has something to do.
@@ -100,8 +100,12 @@ async fn prepare(fixture: &Fixture, call: &NodeCall) {
         NodeCall::InstanceStop(_)
         | NodeCall::InstanceReboot(_)
         | NodeCall::InstanceCapture(_)
+        | NodeCall::InstanceSavedMemory(_)
         | NodeCall::InstanceAwaitBoot(_) => {
             node.call_ok(&message(0, start(1))).await;
+        }
+        NodeCall::InstanceLoad(_) => {
+            run_setup(&node, [start(1).into(), save().into(), stop(0).into()]).await;
         }
         // Only QEMU can change its owner; `kvm_handover` in gantry-hv interrupts that.
         NodeCall::InstanceChangeOwner(_) => {}
@@ -207,6 +211,11 @@ async fn assert_effect(fixture: &Fixture, call: &NodeCall) {
         }
         NodeCall::InstanceAccept(_) => {
             assert_eq!(list_guest_locations(fixture).await, [("node1", false)]);
+        }
+        NodeCall::InstanceSavedMemory(_) | NodeCall::InstanceLoad(_) => {
+            assert_eq!(list_guest_locations(fixture).await, [("node1", false)]);
+            let saved = fixture.guest_store.saved_memory("node1").await.expect("readable");
+            assert_eq!(saved, [(save().instance, save().memory)]);
         }
         NodeCall::InstanceDiscard(_) | NodeCall::InstanceChangeOwner(_) => {
             assert!(list_guest_locations(fixture).await.is_empty());
@@ -415,6 +424,8 @@ crash_tests! {
     instance_resize_disk = "instance.resize-disk";
     instance_hotplug = "instance.hotplug";
     instance_resume = "instance.resume";
+    instance_saved_memory = "instance.saved-memory";
+    instance_load = "instance.load";
     instance_snapshot = "instance.snapshot";
     instance_copy_disks = "instance.copy-disks";
     instance_run_os_script = "instance.run-os-script";

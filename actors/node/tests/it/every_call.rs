@@ -3,9 +3,9 @@
 use gantry_model::config::adoption::GuestOwner;
 use gantry_model::config::drills::BootSign;
 use gantry_model::config::{BulkAddress, StreamCount};
-use gantry_model::config::{MirrorRole, Volume};
+use gantry_model::config::{MemoryId, MirrorRole, Volume};
 use gantry_model::hooks::HookPhase;
-use gantry_model::ids::RunEpoch;
+use gantry_model::ids::{RunEpoch, SuspensionUuid};
 use gantry_model::oob::OobAction;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::*;
@@ -59,6 +59,15 @@ pub(crate) fn snapshot(fixture: &Fixture, action: SnapshotAction) -> InstanceSna
     InstanceSnapshot { instance: WEB1, hypervisor, snapshot, disks: vec![disk(fixture)], action }
 }
 
+pub(crate) fn save() -> InstanceSavedMemory {
+    InstanceSavedMemory {
+        instance: WEB1,
+        hypervisor: HypervisorKind::Fake,
+        memory: MemoryId::Suspension(SuspensionUuid(Uuid::max())),
+        action: MemoryAction::Save(RunEpoch(1)),
+    }
+}
+
 /// One example of every call. A new call in the model's table must be added here.
 pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
     let image = fixture.image().display().to_string();
@@ -109,6 +118,8 @@ pub(crate) fn every_call(fixture: &Fixture) -> Vec<NodeCall> {
             paused: false,
         }
         .into(),
+        save().into(),
+        InstanceLoad { spec: spec(2), memory: save().memory }.into(),
         snapshot(fixture, SnapshotAction::Take).into(),
         InstanceCopyDisks {
             instance: WEB1,

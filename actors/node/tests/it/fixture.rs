@@ -433,7 +433,7 @@ impl Handler<ReportLocal> for Leader {
             state.local_actions = report.actions;
             let mut left = report.known;
             left.retain(|(instance, _)| state.foreign_instances.contains(instance));
-            LocalReportAck { term: MasterTerm(9), left }
+            LocalReportAck { term: MasterTerm(9), left, obsolete_memory: Vec::new() }
         })));
     }
 }

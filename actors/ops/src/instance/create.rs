@@ -446,6 +446,7 @@ impl Creation {
             run_epoch: reserved.map_or(RunEpoch(0), Instance::last_epoch),
             async_replica: None,
             former_addresses: Vec::new(),
+            suspension: None,
             grants: Default::default(),
             open_migration: None,
             unstopped: BTreeSet::new(),

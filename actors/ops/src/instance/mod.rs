@@ -31,6 +31,7 @@ pub(crate) mod snapshots;
 mod startup;
 #[cfg(test)]
 mod state_tests;
+mod suspend;
 
 pub(super) use self::create::check_disk;
 

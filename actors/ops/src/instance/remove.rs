@@ -15,8 +15,8 @@ use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::async_replica::old_disks::OldDisks;
-use crate::steps::guest;
 use crate::steps::guest::StrayGuest;
+use crate::steps::{guest, saved_memory};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, recycle_bin};
 
 #[derive(Serialize, Deserialize)]
@@ -93,7 +93,7 @@ impl LogicalUnit for InstanceRemove {
     /// again. As in Ganeti, a successful removal logs nothing.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
-        let mut steps = Vec::new();
+        let mut steps = Vec::from_iter(saved_memory::give_up_step(instance));
         if instance.admin_state == AdminState::Up {
             steps.push(guest::mark_down_step(instance));
         }
@@ -106,6 +106,9 @@ impl LogicalUnit for InstanceRemove {
                 .map(stop)
                 .map(|step| step.may_fail_if(self.ignore_failures).with_failure_hint(GUEST_HINT)),
         );
+        if let Some(suspension) = instance.suspension {
+            steps.push(saved_memory::discard_step(instance, suspension.memory()));
+        }
         if !plan.into_bin.is_empty() {
             let name = format!("put instance {} into the bin", instance.name);
             let step = Step::new(name, StepAction::Config(plan.into_bin.clone()));

@@ -13,8 +13,8 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
-use crate::steps::guest;
 use crate::steps::guest::StrayGuest;
+use crate::steps::{guest, saved_memory};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, adoption};
 
 #[derive(Serialize, Deserialize)]
@@ -61,6 +61,9 @@ impl LogicalUnit for InstanceShutdown {
         if !self.force {
             guest::check_not_offline(instance)?;
         }
+        if instance.suspension.is_some() && !self.discard_memory {
+            return Err(saved_memory::suspended_fault(instance));
+        }
         let offline =
             self.ignore_offline_nodes && guest::primary_even_if_offline(state, instance)?.offline;
         if !offline {
@@ -87,6 +90,7 @@ impl LogicalUnit for InstanceShutdown {
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::from_iter(plan.resume.clone());
+        steps.extend(saved_memory::give_up_step(&plan.instance));
         if !self.no_remember && plan.instance.admin_state == AdminState::Up {
             let message = plan.offline.then(|| NODE_OFFLINE.to_owned());
             steps.push(guest::mark_down_step(&plan.instance).with_optional_message(message));
@@ -96,6 +100,9 @@ impl LogicalUnit for InstanceShutdown {
         );
         if !plan.offline {
             steps.push(guest::stop_step(&plan.instance, self.timeout.0, false));
+            if let Some(suspension) = plan.instance.suspension {
+                steps.push(saved_memory::discard_step(&plan.instance, suspension.memory()));
+            }
         }
         let stop = |stray| guest::stop_stray_step(&plan.instance, stray, self.timeout.0);
         steps.extend(plan.strays.iter().map(stop));

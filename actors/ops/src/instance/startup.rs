@@ -1,10 +1,12 @@
 //! OP_INSTANCE_STARTUP: starts an instance.
 
+mod restore;
+
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::adoption::GuestOwner;
-use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
+use gantry_model::config::{AdminState, GuestSpec, Instance, MemoryId, Node, Suspension};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Serial};
@@ -20,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::steps::growth::PendingGrowths;
 use crate::steps::mirror::Replicas;
-use crate::steps::{cdrom, fence, guest};
+use crate::steps::{cdrom, fence, guest, saved_memory};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, adoption, first_stage, last_stage};
 
 #[derive(Serialize, Deserialize)]
@@ -56,6 +58,8 @@ pub struct Plan {
     iso_steps: Vec<Step>,
     fences: Vec<Step>,
     growths: PendingGrowths,
+    /// The memory that the guest continues from, instead of booting.
+    saved_memory: Option<MemoryId>,
 }
 
 impl Plan {
@@ -78,6 +82,7 @@ impl Plan {
             iso_steps: Vec::new(),
             fences: Vec::new(),
             growths: PendingGrowths::default(),
+            saved_memory: None,
         }
     }
 
@@ -101,7 +106,7 @@ impl Plan {
 /// Returns the steps that let an existing guest execute, if it does not.
 fn resume_steps(spec: &GuestSpec, node: &Node, state: GuestState) -> Vec<Step> {
     match state {
-        // A live move has brought the guest here, and has failed to resume it.
+        // A live move has brought the guest here, or its memory was loaded from a file.
         GuestState::Arriving => {
             let resume = InstanceResume {
                 instance: spec.instance,
@@ -142,13 +147,28 @@ impl LogicalUnit for InstanceStartup {
         let node = guest::primary(state, instance)?;
         let effective = with_temporary_params(self, instance)?;
         let spec = guest::spec(state, &effective, state.next_epoch(instance))?;
+        let about_new_guest = match instance.suspension {
+            Some(suspension) => saved_memory::query(instance, suspension.memory()).into(),
+            None => TypedQuery::can_run(cdrom::spec_for_query(&spec)).into(),
+        };
         let mut queries = vec![
             (node.uuid, FactQuery::NodeMemory),
             (node.uuid, guest::guest_query(instance)),
-            (node.uuid, TypedQuery::can_run(cdrom::spec_for_query(&spec)).into()),
+            (node.uuid, about_new_guest),
         ];
         queries.extend(guest::other_node_queries(state, instance));
         Ok(queries)
+    }
+
+    /// Asks the node of a suspended instance about the guest as it was saved.
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        let query = || {
+            let instance = state.instance_by_name(&self.instance_name)?;
+            let memory = instance.suspension?.memory();
+            let spec = saved_memory::spec_to_load(state, facts, instance, memory).ok()?;
+            Some((instance.primary, TypedQuery::can_run(cdrom::spec_for_query(&spec)).into()))
+        };
+        Vec::from_iter(query())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -175,7 +195,12 @@ impl LogicalUnit for InstanceStartup {
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
         let report = guest::reported_guest(facts, instance, node)?;
         let is_in_handover = adoption::has_unfinished_handover(state, facts, instance);
-        let has_exited = report.is_some_and(|report| report.state.has_ended()) && !is_in_handover;
+        let saved_memory = instance.suspension.map(Suspension::memory);
+        // A start that could not be rolled back has left a guest with a part of the saved memory.
+        let is_remnant = |state: GuestState| {
+            state.has_ended() || (saved_memory.is_some() && state == GuestState::Arriving)
+        };
+        let has_exited = report.is_some_and(|report| is_remnant(report.state)) && !is_in_handover;
         let is_running = match report {
             Some(_) if has_exited => false,
             Some(report) if report.epoch == instance.run_epoch => true,
@@ -186,6 +211,9 @@ impl LogicalUnit for InstanceStartup {
         if is_running {
             check_no_start_requests(self)?;
             spec.epoch = instance.run_epoch;
+        } else if let Some(memory) = saved_memory {
+            spec = restore::check(self, state, facts, instance, memory)?;
+            iso_steps = cdrom::fetch_steps(state, &spec, node)?;
         } else {
             spec.balloon = guest::check_can_run(
                 state,
@@ -219,6 +247,7 @@ impl LogicalUnit for InstanceStartup {
                 Vec::new()
             },
             growths: PendingGrowths::new(state, instance, node.uuid),
+            saved_memory,
             ..Plan::config_only(spec, instance, node)
         })
     }
@@ -252,7 +281,11 @@ impl LogicalUnit for InstanceStartup {
             let mark = (remember && !plan.is_up).then(|| change(up, "mark instance as up"));
             return mark.into_iter().chain(plan.running_guest_steps(done)).collect();
         }
-        let start = InstanceChange::Start { epoch: plan.spec.epoch, remember };
+        let epoch = plan.spec.epoch;
+        let start = match plan.saved_memory {
+            Some(_) => InstanceChange::Restore { epoch },
+            None => InstanceChange::Start { epoch, remember },
+        };
         let mut steps = plan.leftovers.clone();
         steps.extend(plan.iso_steps.iter().cloned());
         if plan.has_exited {
@@ -272,7 +305,8 @@ impl LogicalUnit for InstanceStartup {
         let limit = plan.memory_limit.filter(|_| !plan.is_up);
         let check = limit.map(|limit| ConfigDelta::MemoryCheck { node: plan.node.uuid, limit });
         let deltas = [begin].into_iter().chain(check).collect();
-        let begin = Step::new("begin a new run of the instance", StepAction::Config(deltas));
+        let begin = Step::new("begin a new run of the instance", StepAction::Config(deltas))
+            .undone_by(plan.saved_memory.map(|_| restore::mark_down_action(&plan.spec)));
         steps.push(if plan.reserves_memory {
             guest::release_node(begin, &plan.spec)
         } else {
@@ -283,7 +317,10 @@ impl LogicalUnit for InstanceStartup {
             let hint = "--force starts the instance without its secondary node";
             steps.extend(follow.map(|step| step.may_fail_if(self.force).with_failure_hint(hint)));
         }
-        steps.push(guest::start_step(&plan.spec, &plan.node, self.startup_paused));
+        match plan.saved_memory {
+            Some(memory) => steps.extend(restore::steps(&plan.spec, &plan.node, memory)),
+            None => steps.push(guest::start_step(&plan.spec, &plan.node, self.startup_paused)),
+        }
         steps
     }
 

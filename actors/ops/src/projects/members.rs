@@ -117,10 +117,9 @@ impl Rules<'_> {
             }
             OpCode::InstanceShutdown(op) => {
                 let timeout = check_timeout(op.timeout)?;
-                check_same(
-                    op,
-                    &InstanceShutdown { timeout, ..InstanceShutdown::new(instance_name) },
-                )
+                let discard_memory = op.discard_memory;
+                let default = InstanceShutdown::new(instance_name);
+                check_same(op, &InstanceShutdown { timeout, discard_memory, ..default })
             }
             OpCode::InstanceReboot(InstanceReboot {
                 instance_name: _,

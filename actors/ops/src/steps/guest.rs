@@ -21,7 +21,7 @@ use gantry_model::jobs::steps::{Step, StepAction};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::{MemoryRangeError, ParamError};
 use gantry_model::rpc::calls::{InstanceStart, InstanceStop};
-use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
+use gantry_model::rpc::facts::{FactQuery, Facts, MovableGuest, TypedQuery};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -187,6 +187,24 @@ pub(crate) fn spec_for_target(
     node: &Node,
 ) -> Result<GuestSpec, Fault> {
     build_spec(state, instance, node.uuid, state.next_epoch(instance))
+}
+
+/// Returns the spec with which `target` continues the guest as it runs.
+pub(crate) fn incoming_spec(
+    state: &ClusterState,
+    instance: &Instance,
+    target: &Node,
+    movable: &MovableGuest,
+) -> Result<GuestSpec, Fault> {
+    let mut configured = spec_for_target(state, instance, target)?;
+    for (sent, nic) in configured.nics.iter_mut().zip(&instance.nics) {
+        sent.firewall = state.running_firewall_of(&instance.grants, nic)?;
+    }
+    movable.spec.for_migration(&configured, &instance.grants).ok_or_else(|| {
+        let name = &instance.name;
+        let text = format!("the guest of instance {name} uses something that is not configured");
+        Fault::new(FaultCode::WrongState, text)
+    })
 }
 
 /// The typed query for the state of the instance's guest.
@@ -466,8 +484,8 @@ pub(crate) fn change_action(
     StepAction::change(ConfigDelta::InstanceChange { instance, expected: Some(serial), change })
 }
 
-/// The step that starts a guest.
-pub(crate) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
+/// The action that kills the guest of `spec`, but none of another epoch.
+pub(crate) fn kill_action(spec: &GuestSpec, node: &Node) -> StepAction {
     let stop = InstanceStop {
         instance: spec.instance,
         hypervisor: spec.hvparams.kind(),
@@ -475,9 +493,14 @@ pub(crate) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
         epoch: Some(spec.epoch),
         disks: spec.disks.clone(),
     };
+    StepAction::call(node.uuid, stop)
+}
+
+/// The step that starts a guest.
+pub(crate) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
     let start = InstanceStart { spec: spec.clone(), paused };
     Step::new(format!("start instance {}", spec.name), StepAction::call(node.uuid, start))
-        .undone_by(StepAction::call(node.uuid, stop))
+        .undone_by(kill_action(spec, node))
 }
 
 /// The step that resumes an existing guest. A failure leaves the guest unchanged, so the step has

@@ -32,6 +32,7 @@ pub(crate) mod profile;
 pub(crate) mod progress;
 pub(crate) mod relocation;
 pub(crate) mod replica_checks;
+pub(crate) mod saved_memory;
 pub(crate) mod target_node;
 pub(crate) mod transfer;
 pub(crate) mod wipe;

@@ -119,6 +119,7 @@ pub(super) fn submit_departures(
                 no_remember: false,
                 force: false,
                 ignore_offline_nodes: false,
+                discard_memory: false,
             }),
             Departure::Stays { .. } => continue,
         };

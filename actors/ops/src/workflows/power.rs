@@ -201,6 +201,7 @@ impl Power<'_> {
                 no_remember: true,
                 force: true,
                 ignore_offline_nodes: false,
+                discard_memory: false,
             })
         };
         let has_submitted = self.submit_for_guests(|instance| {

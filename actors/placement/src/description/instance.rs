@@ -56,9 +56,12 @@ impl InstanceStatus {
         }
     }
 
-    /// Parses Ganeti's name for a status.
+    /// Parses Ganeti's name for a status. A suspended instance counts as stopped.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
+        if name == "ADMIN_suspended" {
+            return Some(Self::AdminDown);
+        }
         Self::ALL.into_iter().find(|status| status.as_str() == name)
     }
 

@@ -60,8 +60,8 @@ impl View for ConsoleView {
 
 impl ConsoleView {
     fn is_down(&self) -> bool {
-        use InstanceStatus::{AdminDown, ErrorDown, UserDown};
-        matches!(self.status, Some(AdminDown | ErrorDown | UserDown))
+        use InstanceStatus::{AdminDown, AdminSuspended, ErrorDown, UserDown};
+        matches!(self.status, Some(AdminDown | AdminSuspended | ErrorDown | UserDown))
     }
 }
 

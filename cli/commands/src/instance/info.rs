@@ -249,6 +249,7 @@ fn describe_state(admin_state: AdminState, live: Option<&ObservedInstance>) -> S
     let actual = match (live.is_running, live.status) {
         (Some(true), _) => "up",
         (Some(false), Some(InstanceStatus::UserDown)) => "user down",
+        (Some(false), Some(InstanceStatus::AdminSuspended)) => "suspended",
         (Some(false), Some(InstanceStatus::AdminOffline)) => "offline",
         (Some(false), _) => "down",
         (None, _) => "unknown",

@@ -56,7 +56,9 @@ pub(super) async fn submit_all(
     let ops: Vec<OpRequest> = ops.into_iter().map(Into::into).collect();
     let direction = match ops.first().map(|first| &first.op).filter(|_| job.takes_effect()) {
         Some(OpCode::InstanceStartup(_)) => Some(OrderDirection::Start),
-        Some(OpCode::InstanceShutdown(_)) => Some(OrderDirection::Stop),
+        Some(OpCode::InstanceShutdown(_) | OpCode::InstanceSuspend(_)) => {
+            Some(OrderDirection::Stop)
+        }
         _ => None,
     };
     let mut requests = Vec::new();

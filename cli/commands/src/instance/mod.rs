@@ -40,6 +40,7 @@ pub(crate) mod settings;
 mod shutdown;
 mod snapshot;
 mod startup;
+mod suspend;
 mod tags;
 
 pub(crate) use add::NewInstanceArgs;
@@ -65,6 +66,7 @@ pub(crate) enum InstanceCommand {
     Startup(startup::Args),
     #[command(visible_alias = "stop")]
     Shutdown(shutdown::Args),
+    Suspend(suspend::Args),
     Reboot(reboot::Args),
     // Boxed because it is much larger than the other variants.
     Reinstall(Box<reinstall::Args>),
@@ -105,6 +107,7 @@ impl InstanceCommand {
             Self::Info(args) => info::run(ctx, args).await,
             Self::Startup(args) => startup::run(ctx, args).await,
             Self::Shutdown(args) => shutdown::run(ctx, args).await,
+            Self::Suspend(args) => suspend::run(ctx, args).await,
             Self::Reboot(args) => reboot::run(ctx, args).await,
             Self::Reinstall(args) => reinstall::run(ctx, *args).await,
             Self::GrowDisk(args) => grow_disk::run(ctx, args).await,

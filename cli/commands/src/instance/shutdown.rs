@@ -33,6 +33,9 @@ pub(crate) struct Args {
     /// Do not record that the instance should be down
     #[arg(long)]
     no_remember: bool,
+    /// If the instance is suspended, delete its saved memory, so that it boots at the next start
+    #[arg(long)]
+    discard_memory: bool,
     #[command(flatten)]
     pub(super) job: JobArgs,
 }
@@ -41,11 +44,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let timeout = args.timeout.into();
     let no_remember = args.no_remember;
     let force = args.force;
+    let discard_memory = args.discard_memory;
     let ignore_offline_nodes = args.ignore_offline;
     submit_for_each(ctx, "shutdown", &args.instances, args.job, |target| {
         let instance_name = target.name.clone();
-        let op =
-            InstanceShutdown { instance_name, timeout, no_remember, force, ignore_offline_nodes };
+        let op = InstanceShutdown {
+            instance_name,
+            timeout,
+            no_remember,
+            force,
+            ignore_offline_nodes,
+            discard_memory,
+        };
         Ok(op.into())
     })
     .await

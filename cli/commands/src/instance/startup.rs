@@ -13,8 +13,8 @@ use super::selection::{InstanceSelectionArgs, Target};
 
 /// Start instances
 ///
-/// This also resumes a guest that was started with `--paused` or was paused by a full disk,
-/// and wakes one that has suspended itself.
+/// A suspended instance continues from its saved memory. This also resumes a guest that was started
+/// with `--paused` or was paused by a full disk, and wakes one that has suspended itself to RAM.
 ///
 /// Example: gantry instance startup web1
 #[derive(Clone, Debug, clap::Args)]

@@ -67,6 +67,7 @@ pub fn status_word(status: InstanceStatus) -> &'static str {
     match status {
         InstanceStatus::Running => "running",
         InstanceStatus::AdminDown => "stopped",
+        InstanceStatus::AdminSuspended => "suspended",
         InstanceStatus::AdminOffline => "offline",
         InstanceStatus::UserDown => "stopped by guest",
         InstanceStatus::ErrorDown => "failed",

@@ -1,9 +1,10 @@
 //! Starts a guest: validates it, records the start, launches QEMU and lets the guest execute.
 
 use std::os::unix::fs::FileTypeExt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_host::{CommandError, ProcessIdentity};
+use gantry_host::{CommandError, ProcessIdentity, run_blocking};
 use gantry_model::config::GuestSpec;
 use gantry_model::formats::Version;
 use gantry_model::ids::InstanceUuid;
@@ -283,9 +284,21 @@ impl KvmHypervisor {
         paused: bool,
     ) -> Result<Started, HvError> {
         let process: ProcessIdentity = attached.process().clone();
-        self.in_run_dir(dir, move |dir| dir.mark_executing(&process)).await?;
+        let files = self.memory_files();
+        let mark = move |dir: &RunDir| {
+            let outdated = files.unlink_suspensions(dir.instance())?;
+            dir.mark_executing(&process).map(|()| outdated)
+        };
+        let outdated = self.in_run_dir(dir, mark).await?;
         if !paused {
             attached.execute(Cont).await?;
+        }
+        if !outdated.is_empty() {
+            // Freeing gigabytes takes seconds, for which neither the guest nor its job should wait.
+            let blocking = Arc::clone(&self.config.blocking);
+            gantry_tasks::spawn_once(async move {
+                let _daemon_exits = run_blocking(&*blocking, move || drop(outdated)).await;
+            });
         }
         let instance = attached.instance();
         match self.query_report(attached).await? {
@@ -450,7 +463,7 @@ fn choose_accelerator(params: &KvmParams, mut probed: ProbeResult) -> Result<Pro
 }
 
 /// Returns the paths of the disks, which must exist.
-fn disk_paths(spec: &GuestSpec, disks: &[Device]) -> Result<Vec<DiskPath>, HvError> {
+pub(crate) fn disk_paths(spec: &GuestSpec, disks: &[Device]) -> Result<Vec<DiskPath>, HvError> {
     if disks.len() != spec.disks.len() {
         let accepted = format!("{}, the number of disks of the guest", spec.disks.len());
         return Err(invalid("number of attached disks", disks.len(), &accepted));

@@ -75,6 +75,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("INSTANCE_SET_REPLICA", "Change the replica of"),
     ("INSTANCE_SHUTDOWN", "Stop instance"),
     ("INSTANCE_STARTUP", "Start instance"),
+    ("INSTANCE_SUSPEND", "Suspend instance"),
     ("INSTANCE_TAKE_SNAPSHOT", "Take a snapshot of"),
     ("NETWORK_ADD", "Create network"),
     ("NETWORK_ADD_FORWARD", "Forward a port into network"),

@@ -175,7 +175,9 @@ impl Agent {
             .await
             .map_err(|_| ApiError::unavailable("no master"))??;
         let status_of = |row: &Value| match row["status"].as_str().unwrap_or_default() {
-            "running" | "ADMIN_down" | "USER_down" => (STATUS_GOOD, String::new()),
+            "running" | "ADMIN_down" | "ADMIN_suspended" | "USER_down" => {
+                (STATUS_GOOD, String::new())
+            }
             status => {
                 let code = if status.starts_with("ERROR") { STATUS_BAD } else { STATUS_UNKNOWN };
                 (code, format!("{} is {status}", text(&row["name"])))

@@ -94,6 +94,7 @@ fn instance_with_an_unfinished_job_is_not_restarted() {
         no_remember: false,
         force: false,
         ignore_offline_nodes: false,
+        discard_memory: false,
     };
     log.submit(NewJob { ops: vec![OpRequest::from(stop)] });
     assert_eq!(poll_after_grace_period(&mut Watcher::default(), &mut log), []);

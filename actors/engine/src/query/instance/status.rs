@@ -175,6 +175,7 @@ fn down_status(instance: &Instance, by_user: bool) -> InstanceStatus {
         // Its job starts and stops it, and reports if that fails.
         AdminState::Up if is_drill_copy(instance) => InstanceStatus::AdminDown,
         AdminState::Up => InstanceStatus::ErrorDown,
+        AdminState::Down if instance.suspension.is_some() => InstanceStatus::AdminSuspended,
         AdminState::Down => InstanceStatus::AdminDown,
         AdminState::Offline => InstanceStatus::AdminOffline,
     }

@@ -179,10 +179,14 @@ fn check_instance_change(known: &GanetiParameters, change: &InstanceChange) -> V
             forbid_if(replica.is_some(), "asynchronous replicas")
         }
         InstanceChange::Deleted(deleted) => forbid_if(deleted.is_some(), "a bin"),
+        InstanceChange::Suspension(suspension) => {
+            forbid_if(suspension.is_some(), "suspended instances")
+        }
         InstanceChange::Settings(settings) => check_settings(settings),
         InstanceChange::Hardware(hardware) => check_hardware(known, hardware),
         InstanceChange::AdminState(_)
         | InstanceChange::Start { .. }
+        | InstanceChange::Restore { .. }
         | InstanceChange::Move { .. }
         | InstanceChange::BeginMigration(_)
         | InstanceChange::AbandonMigration { .. }

@@ -17,6 +17,7 @@ use gantry_model::params::PrivateParams;
 use gantry_model::units::{MiB, Timestamp};
 
 use super::find::refuse;
+use super::instances::saved_memory::change_outdates;
 use super::{ClusterState, not_known_fault};
 
 impl ClusterState {
@@ -422,6 +423,9 @@ impl ClusterState {
         for nic in removed_nics {
             instance.grants.record_removed_nic(nic);
         }
+        if instance.suspension.is_some() && change_outdates(instance, change) {
+            instance.suspension = None;
+        }
         let is_offline = |node: &NodeUuid| self.nodes.get(node).is_some_and(|node| node.offline);
         match change {
             // This changes nothing that users see, so the serial number and mtime stay the same.
@@ -471,6 +475,12 @@ impl ClusterState {
                     instance.admin_state = AdminState::Up;
                 }
             }
+            InstanceChange::Restore { epoch } => {
+                raise_epoch(instance, *epoch)?;
+                instance.unstopped.retain(is_offline);
+                instance.admin_state = AdminState::Up;
+            }
+            InstanceChange::Suspension(suspension) => instance.suspension = *suspension,
             InstanceChange::Move { primary, secondary, epoch, stopped } => {
                 raise_epoch(instance, *epoch)?;
                 instance.unstopped.retain(|node| node != primary && is_offline(node));

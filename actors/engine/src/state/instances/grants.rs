@@ -23,6 +23,9 @@ impl ClusterState {
             NodeCall::InstanceAccept(accept) => {
                 self.change_grants(accept.spec.instance, |grants| grants.record_spec(&accept.spec));
             }
+            NodeCall::InstanceLoad(load) => {
+                self.change_grants(load.spec.instance, |grants| grants.record_spec(&load.spec));
+            }
             NodeCall::InstanceChangeOwner(call) => {
                 self.change_grants(call.spec.instance, |grants| grants.record_spec(&call.spec));
             }

@@ -28,6 +28,7 @@ pub struct InstanceIndex {
     with_async_replica: OrdSet<InstanceUuid>,
     with_snapshot_schedule: OrdSet<InstanceUuid>,
     deleted: OrdSet<InstanceUuid>,
+    suspended: OrdSet<InstanceUuid>,
     projects: OrdSet<(ProjectName, InstanceUuid)>,
 }
 
@@ -73,6 +74,13 @@ impl ClusterState {
     pub fn deleted_instances(&self) -> Vec<&Instance> {
         let index = self.current_instance_index();
         self.look_up_instances(index.deleted.iter().copied())
+    }
+
+    /// Returns the instances that are suspended to disk, ordered by UUID.
+    #[must_use]
+    pub fn suspended_instances(&self) -> Vec<&Instance> {
+        let index = self.current_instance_index();
+        self.look_up_instances(index.suspended.iter().copied())
     }
 
     /// Returns the instances of a project, ordered by UUID.
@@ -126,6 +134,9 @@ impl InstanceIndex {
         if instance.deleted.is_some() {
             self.deleted.insert(uuid);
         }
+        if instance.suspension.is_some() {
+            self.suspended.insert(uuid);
+        }
         if instance.secondary.is_some() {
             self.with_secondary.insert(uuid);
         }
@@ -147,6 +158,7 @@ impl InstanceIndex {
         self.with_former_addresses.remove(&uuid);
         self.with_secondary.remove(&uuid);
         self.deleted.remove(&uuid);
+        self.suspended.remove(&uuid);
         self.with_async_replica.remove(&uuid);
         self.with_snapshot_schedule.remove(&uuid);
     }

@@ -8,5 +8,6 @@ pub(super) mod images;
 pub(super) mod index;
 pub(super) mod replica_sets;
 pub(super) mod replication;
+pub(super) mod saved_memory;
 pub(super) mod transitions;
 pub(super) mod writers;

@@ -113,7 +113,12 @@ impl ClusterState {
             ConfigDelta::InstanceRemove { instance } => (*instance, false),
             ConfigDelta::InstanceChange { instance, change, .. } => (
                 *instance,
-                matches!(change, InstanceChange::Start { .. } | InstanceChange::Move { .. }),
+                matches!(
+                    change,
+                    InstanceChange::Start { .. }
+                        | InstanceChange::Restore { .. }
+                        | InstanceChange::Move { .. }
+                ),
             ),
             _ => return,
         };

@@ -72,9 +72,11 @@ impl ClusterState {
 
     /// Records what a call may write, whatever its outcome.
     pub fn record_writers(&mut self, call: &NodeCall) {
+        self.forget_memory_outdated_by(call);
         match call {
             NodeCall::InstanceStart(start) => self.record_run(&start.spec),
             NodeCall::InstanceAccept(accept) => self.record_run(&accept.spec),
+            NodeCall::InstanceLoad(load) => self.record_run(&load.spec),
             NodeCall::InstanceStop(stop) => {
                 stop.disks.iter().for_each(|disk| self.deactivate(disk));
             }

@@ -116,6 +116,7 @@ pub(crate) fn instance(number: u8) -> Instance {
         run_epoch: RunEpoch(0),
         async_replica: None,
         former_addresses: Vec::new(),
+        suspension: None,
         grants: Default::default(),
         open_migration: None,
         unstopped: BTreeSet::new(),

@@ -20,6 +20,7 @@ mod node;
 mod oob;
 mod os;
 mod redaction;
+mod saved_memory;
 mod storage;
 mod writers;
 
@@ -55,6 +56,7 @@ pub use node::{
 };
 pub use oob::NodeOob;
 pub use os::{InstanceRunHelper, InstanceRunOsScript};
+pub use saved_memory::{InstanceLoad, InstanceSavedMemory, MemoryAction};
 use serde::{Deserialize, Serialize};
 pub use storage::{NodeReportReplicas, StorageModify, StorageRepair};
 
@@ -242,6 +244,10 @@ node_calls! {
     /// Resumes a guest after a migration.
     InstanceResume = "instance.resume", Normal, |call| Instance(call.instance)
         => LacksMemory(bool);
+    /// Saves the memory of a guest to a file, or removes that file.
+    InstanceSavedMemory = "instance.saved-memory", Long, |call| Instance(call.instance);
+    /// Creates a guest from saved memory.
+    InstanceLoad = "instance.load", Long, |call| Instance(call.spec.instance);
     /// Takes a snapshot of the disks of an instance, reverts to it, or removes it.
     InstanceSnapshot = "instance.snapshot", Long, |call| Instance(call.instance)
         => Captured(CaptureMode);

@@ -86,6 +86,7 @@ impl NodeCall {
     fn visit_lasting_private(&mut self, visit: impl FnMut(&mut PrivateParams)) {
         if let Self::InstanceStart(super::InstanceStart { spec, .. })
         | Self::InstanceChangeOwner(super::InstanceChangeOwner { spec, .. })
+        | Self::InstanceLoad(super::InstanceLoad { spec, .. })
         | Self::InstanceAccept(super::InstanceAccept { spec, .. }) = self
         {
             visit_spec(spec, visit);
@@ -123,6 +124,7 @@ impl NodeCall {
             Self::InstanceResizeDisk(call) => vec![&mut call.disk],
             Self::InstanceStart(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
+            Self::InstanceLoad(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceChangeOwner(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceDiscard(call) => call.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
@@ -166,6 +168,7 @@ impl NodeCall {
             | Self::InstanceAwaitBoot(_)
             | Self::InstanceMigrate(_)
             | Self::InstanceResume(_)
+            | Self::InstanceSavedMemory(_)
             | Self::NodeExport(_)
             | Self::NodeFirewall(_)
             | Self::NodeDelay(_)

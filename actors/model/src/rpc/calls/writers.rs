@@ -71,6 +71,8 @@ impl NodeCall {
             | Self::InstanceResizeDisk(_)
             | Self::InstanceHotplug(_)
             | Self::InstanceResume(_)
+            | Self::InstanceSavedMemory(_)
+            | Self::InstanceLoad(_)
             | Self::InstanceAwaitBoot(_)
             | Self::InstanceMoveChanges(_)
             | Self::InstanceCapture(_)

@@ -17,6 +17,7 @@ use tokio::sync::broadcast;
 use super::NodeActor;
 use crate::facts;
 use crate::instance::local_override::resolve_open_actions;
+use crate::instance::saved_memory;
 use crate::journal::Journal;
 use crate::reports::feed::{FeedEffect, FeedEvent};
 use crate::reports::wait::ReportWaiter;
@@ -122,8 +123,8 @@ impl NodeActor {
         });
     }
 
-    /// Reports local overrides to the master, and learns which instances have left this node. After
-    /// a failure, the next full report triggers a retry.
+    /// Reports local overrides to the master, and learns which records and saved memory are
+    /// obsolete. After a failure, the next full report triggers a retry.
     pub(crate) fn report_local(&self, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let cluster = ctx.system().actor_ref::<ReportLocal>(cluster_path());
@@ -134,20 +135,24 @@ impl NodeActor {
             let (actions, starts) = read
                 .await
                 .map_err(|error| error.to_fault("read what was done without the master"))?;
-            if actions.is_empty() && starts.is_empty() {
+            let saved_memory = saved_memory::list_all(&env).await;
+            if actions.is_empty() && starts.is_empty() && saved_memory.is_empty() {
                 return Ok(());
             }
             let known = starts.iter().map(|start| (start.spec.instance, start.spec.epoch));
-            let report = ReportLocal { node: env.node, actions, known: known.collect() };
+            let report =
+                ReportLocal { node: env.node, actions, known: known.collect(), saved_memory };
             let answer = cluster.ask(report, REPORT_TIMEOUT).await;
-            let LocalReportAck { term, left } =
+            let LocalReportAck { term, left, obsolete_memory } =
                 answer.map_err(|error| Fault::from_ask(&error))??;
-            if left.is_empty() {
+            if left.is_empty() && obsolete_memory.is_empty() {
                 return Ok(());
             }
             let forget = move |journal: &Journal| journal.forget_starts(term, left);
             let forgotten = env.run_with_journal("forget instances that have left", forget).await;
-            forgotten.map_err(|error| error.to_fault("forget instances that have left"))
+            forgotten.map_err(|error| error.to_fault("forget instances that have left"))?;
+            // The journal has just checked that the answer is not that of a former master.
+            saved_memory::discard_all(&env, &obsolete_memory).await
         };
         ctx.spawn_then(send, |_, result: Result<(), Fault>, _| {
             if let Err(fault) = result {

@@ -260,6 +260,7 @@ impl CallActor for InstanceActor {
                 | NodeCall::InstanceCopyDisks(_)
                 | NodeCall::InstanceReplica(_)
                 | NodeCall::InstanceSnapshot(_)
+                | NodeCall::InstanceSavedMemory(_)
                 | NodeCall::InstanceRunOsScript(_)
                 | NodeCall::InstanceRunHelper(_)
                 | NodeCall::InstanceAwaitBoot(_)
@@ -302,6 +303,8 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceResizeDisk(resize) => resize.hypervisor,
             NodeCall::InstanceHotplug(hotplug) => hotplug.hypervisor,
             NodeCall::InstanceResume(resume) => resume.hypervisor,
+            NodeCall::InstanceSavedMemory(call) => call.hypervisor,
+            NodeCall::InstanceLoad(load) => load.spec.hvparams.kind(),
             NodeCall::InstanceCopyDisks(copy) => copy.hypervisor,
             NodeCall::InstanceRunHelper(helper) => helper.spec.hvparams.kind(),
             _ => return None,

@@ -104,24 +104,6 @@ impl Migration {
     }
 }
 
-/// Returns the spec with which `target` continues the guest as it runs.
-fn incoming_spec(
-    state: &ClusterState,
-    instance: &Instance,
-    target: &Node,
-    movable: &MovableGuest,
-) -> Result<GuestSpec, Fault> {
-    let mut configured = guest::spec_for_target(state, instance, target)?;
-    for (sent, nic) in configured.nics.iter_mut().zip(&instance.nics) {
-        sent.firewall = state.running_firewall_of(&instance.grants, nic)?;
-    }
-    movable.spec.for_migration(&configured, &instance.grants).ok_or_else(|| {
-        let name = &instance.name;
-        let text = format!("the guest of instance {name} uses something that is not configured");
-        Fault::new(FaultCode::WrongState, text)
-    })
-}
-
 /// Returns the query whether `target` can run the guest as it runs. Returns `None` if it has been
 /// answered, or if the guest cannot migrate.
 pub(crate) fn can_run_query(
@@ -134,7 +116,7 @@ pub(crate) fn can_run_query(
         return None;
     }
     let movable = facts.answer(instance.primary, &super::movable_query(instance))?.as_ref()?;
-    let spec = incoming_spec(state, instance, target, movable).ok()?;
+    let spec = guest::incoming_spec(state, instance, target, movable).ok()?;
     let query = FactQuery::from(TypedQuery::can_run(with_disks::spec_for_query(instance, &spec)));
     facts.get(target.uuid, &query).is_none().then_some((target.uuid, query))
 }
@@ -160,7 +142,7 @@ pub(super) fn check(
         let text = format!("Instance {} is not running", instance.name);
         Fault::new(FaultCode::WrongState, text)
     })?;
-    let spec = incoming_spec(state, instance, target, movable)?;
+    let spec = guest::incoming_spec(state, instance, target, movable)?;
     let used = movable.report.memory;
     let paused = movable.report.state == GuestState::Paused;
     // Only a guest that executes can give memory back.

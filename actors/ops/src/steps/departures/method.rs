@@ -87,6 +87,8 @@ pub(super) enum Obstacle {
     LostDisks,
     #[error("{0}; `gnt-instance failover --ignore-consistency` uses it")]
     ReplicaLoss(String),
+    #[error("it is suspended, and its memory is saved on its node; start it first")]
+    Suspended,
     #[error("its disks are local, and are not to be copied")]
     CopyAvoided,
     #[error(transparent)]
@@ -104,6 +106,9 @@ pub(super) fn find_method(
     stops: StopPolicy,
     instance: &Instance,
 ) -> Result<MoveMethod, Obstacle> {
+    if instance.suspension.is_some() {
+        return Err(Obstacle::Suspended);
+    }
     if has_local_disks(instance) {
         check_can_copy(state, stops, instance)?;
     }

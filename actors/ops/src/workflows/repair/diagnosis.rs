@@ -105,6 +105,7 @@ fn reinstall_ops(name: &InstanceName, should_run: bool) -> Vec<OpRequest> {
             no_remember: false,
             force: false,
             ignore_offline_nodes: true,
+            discard_memory: false,
         }));
     }
     ops.push(OpRequest::from(InstanceRecreateDisks {

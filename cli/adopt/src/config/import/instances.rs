@@ -73,6 +73,7 @@ impl Importer<'_> {
             nics,
             async_replica: None,
             former_addresses: Vec::new(),
+            suspension: None,
             admin_state: source.admin_state,
             run_epoch: ADOPTED_EPOCH,
             grants: Default::default(),

@@ -190,6 +190,7 @@ impl Merger<'_> {
                 no_remember: !user_down.contains(&instance.name),
                 force: true,
                 ignore_offline_nodes: false,
+                discard_memory: false,
             };
             let disks =
                 InstanceDeactivateDisks { instance_name: instance.name.clone(), force: true };

@@ -195,6 +195,7 @@ impl InstanceMove {
                 no_remember: false,
                 force: false,
                 ignore_offline_nodes: false,
+                discard_memory: false,
             };
             ops.push(shutdown.into());
         }

@@ -81,6 +81,9 @@ pub(super) fn instance_action_routes() -> Vec<Route> {
             .summary("Stop an instance")
             .submits(instances::stop)
             .with_mode(Mode::Urgent),
+        operation("suspend_instance", "POST /3/instances/{instance_name}/suspend", WRITE)
+            .summary("Save the memory of an instance to disk, and stop it")
+            .submits(instances::suspend),
         operation("reboot_instance", "POST /3/instances/{instance_name}/reboot", OPERATE)
             .summary("Stop an instance and start it again")
             .submits(instances::reboot),

@@ -8,8 +8,8 @@ use gantry_manifest::requests::instances::{self, login_parameters};
 use gantry_model::config::AdminState;
 use gantry_model::opcodes::{
     Compression, InstanceClone, InstanceFailover, InstanceMigrate, InstanceMove, InstanceReboot,
-    InstanceReinstall, InstanceRename, InstanceShutdown, InstanceStartup, RebootType,
-    SHUTDOWN_TIMEOUT,
+    InstanceReinstall, InstanceRename, InstanceShutdown, InstanceStartup, InstanceSuspend,
+    RebootType, SHUTDOWN_TIMEOUT,
 };
 use gantry_model::params::ParamValue;
 use gantry_model::units::{Millis, Seconds};
@@ -38,20 +38,29 @@ pub(crate) async fn start(call: Arc<Call>, start: api::Start) -> Opcodes {
 }
 
 pub(crate) async fn stop(call: Arc<Call>, stop: api::Stop) -> Opcodes {
-    let timeout = shutdown_timeout(&call, &stop)?;
-    one(InstanceShutdown { timeout, ..InstanceShutdown::new(call.instance_name()?) })
+    let timeout = shutdown_timeout(&call, stop.timeout_s)?;
+    let discard_memory = stop.discard_memory;
+    one(InstanceShutdown {
+        timeout,
+        discard_memory,
+        ..InstanceShutdown::new(call.instance_name()?)
+    })
 }
 
-pub(crate) async fn reboot(call: Arc<Call>, stop: api::Stop) -> Opcodes {
-    let shutdown_timeout = shutdown_timeout(&call, &stop)?;
+pub(crate) async fn suspend(call: Arc<Call>, _: NoBody) -> Opcodes {
+    one(InstanceSuspend { instance_name: call.instance_name()? })
+}
+
+pub(crate) async fn reboot(call: Arc<Call>, reboot: api::Reboot) -> Opcodes {
+    let shutdown_timeout = shutdown_timeout(&call, reboot.timeout_s)?;
     one(InstanceReboot {
         shutdown_timeout,
         ..InstanceReboot::new(call.instance_name()?, RebootType::Hard)
     })
 }
 
-fn shutdown_timeout(call: &Call, stop: &api::Stop) -> ApiResult<Seconds> {
-    let Some(seconds) = stop.timeout_s else { return Ok(SHUTDOWN_TIMEOUT) };
+fn shutdown_timeout(call: &Call, timeout_s: Option<u32>) -> ApiResult<Seconds> {
+    let Some(seconds) = timeout_s else { return Ok(SHUTDOWN_TIMEOUT) };
     if seconds > TIMEOUT_MAX_S && !call.caller.rights.has(Right::Write) {
         let text = format!("timeout_s above {TIMEOUT_MAX_S} needs the right write");
         return Err(ApiError::forbidden(text).at("/timeout_s"));

@@ -111,6 +111,7 @@ impl ListedInstance {
             None => api::InstanceStatus::Unknown,
             Some(InstanceStatus::Running) => api::InstanceStatus::Running,
             Some(InstanceStatus::AdminDown) => api::InstanceStatus::Stopped,
+            Some(InstanceStatus::AdminSuspended) => api::InstanceStatus::Suspended,
             Some(InstanceStatus::AdminOffline) => api::InstanceStatus::Offline,
             Some(InstanceStatus::UserDown) => api::InstanceStatus::StoppedByGuest,
             Some(InstanceStatus::ErrorDown) => api::InstanceStatus::Failed,

@@ -8,7 +8,7 @@ mod login;
 mod update;
 
 pub(crate) use self::actions::{
-    clone, delete, fail_over, migrate, reboot, reinstall, rename, start, stop,
+    clone, delete, fail_over, migrate, reboot, reinstall, rename, start, stop, suspend,
 };
 pub(crate) use self::create::{choose_template, create};
 pub(crate) use self::details::show;
