@@ -86,6 +86,9 @@ pub struct RollingReboot {
     pub nodes: Vec<String>,
     #[serde(default)]
     pub stop_instances: StopInstances,
+    /// Suspends KVM guests that cannot move live, instead of restarting or stopping them.
+    #[serde(default)]
+    pub suspend_instances: bool,
     /// Accepts violations of exclusion tags, N+1 and policy ratios, if no better node has room.
     #[serde(default)]
     pub ignore_soft_errors: bool,
@@ -96,6 +99,8 @@ pub struct RollingReboot {
 #[serde(default, deny_unknown_fields)]
 pub struct NodeMaintenance {
     pub stop_instances: StopInstances,
+    /// Suspends KVM guests that cannot move live, instead of restarting or stopping them.
+    pub suspend_instances: bool,
     /// Accepts violations of exclusion tags, N+1 and policy ratios, if no better node has room.
     pub ignore_soft_errors: bool,
 }
@@ -127,7 +132,8 @@ pub struct Departure {
     pub is_obstacle: bool,
 }
 
-/// An instance that `restarts` boots on another node. One that `stops` stays on its node.
+/// An instance that `restarts` boots on another node. One that `stops` or `suspends` stays on its
+/// node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DepartureAction {
@@ -135,5 +141,6 @@ pub enum DepartureAction {
     MovesStopped,
     Restarts,
     Stops,
+    Suspends,
     Stays,
 }

@@ -11,6 +11,8 @@ use crate::units::Millis;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DepartureRules {
     pub stops: StopPolicy,
+    /// Suspends a guest that cannot move while it runs, instead of restarting or stopping it.
+    pub suspends: bool,
     /// Accepts targets that violate exclusion tags, N+1 or the ratios of the instance policy.
     pub ignore_soft_errors: bool,
 }
@@ -36,6 +38,10 @@ pub enum Departure {
     Moves(GuestMove),
     /// It is shut down, and stays on its node.
     Stops {
+        reason: String,
+    },
+    /// It is suspended to disk, and stays on its node.
+    Suspends {
         reason: String,
     },
     /// Nothing is done with it. The reason includes a way out, if there is one.
@@ -79,6 +85,7 @@ impl Departure {
         let GuestMove { method, copies_disks, uses_replica, .. } = match self {
             Self::Moves(guest_move) => guest_move,
             Self::Stops { .. } => return "stops".to_owned(),
+            Self::Suspends { .. } => return "suspends".to_owned(),
             Self::Stays { .. } => return "stays".to_owned(),
         };
         let verb = match method {
@@ -106,7 +113,9 @@ impl Departure {
     pub fn remark(&self) -> Option<String> {
         let GuestMove { method, conflict, .. } = match self {
             Self::Moves(guest_move) => guest_move,
-            Self::Stops { reason } | Self::Stays { reason } => return Some(reason.clone()),
+            Self::Stops { reason } | Self::Suspends { reason } | Self::Stays { reason } => {
+                return Some(reason.clone());
+            }
         };
         match (method, conflict) {
             (MoveMethod::Restart { reason }, Some(conflict)) => {
@@ -136,6 +145,6 @@ pub struct PlannedDeparture {
 pub struct DisplacedGuest {
     pub instance: InstanceUuid,
     pub home: NodeName,
-    /// Whether it is shut down instead of moved.
+    /// Whether it is shut down or suspended instead of moved.
     pub is_stopped: bool,
 }

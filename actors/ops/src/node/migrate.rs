@@ -78,7 +78,9 @@ impl LogicalUnit for NodeMigrate {
                     }
                 }
                 // It still gets a job, because clients only notice the failures of jobs.
-                Departure::Stops { reason } | Departure::Stays { reason } => {
+                Departure::Stops { reason }
+                | Departure::Suspends { reason }
+                | Departure::Stays { reason } => {
                     plan.lines.push(evacuation::stays_line(instance, reason));
                 }
             }

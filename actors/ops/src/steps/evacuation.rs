@@ -142,7 +142,8 @@ pub(crate) fn plan<'a>(
     };
     let leaving: Vec<NodeUuid> = instances.iter().map(|instance| instance.primary).collect();
     let stops = if restarts { StopPolicy::IfNeeded } else { StopPolicy::Never };
-    let rules = DepartureRules { stops, ignore_soft_errors: evacuation.ignore_ratios };
+    let rules =
+        DepartureRules { stops, suspends: false, ignore_soft_errors: evacuation.ignore_ratios };
     let mut planner = Planner::new(state, Reports::Asked(facts), rules, &leaving)?;
     let mut stuck = Vec::new();
     for instance in instances {
@@ -178,7 +179,9 @@ pub(crate) fn plan<'a>(
                 );
             }
             Departure::Moves(planned) => add_move(&mut plan, state, instance, &planned),
-            Departure::Stops { reason } | Departure::Stays { reason } => {
+            Departure::Stops { reason }
+            | Departure::Suspends { reason }
+            | Departure::Stays { reason } => {
                 stuck.push((instance, reason));
             }
         }

@@ -6,8 +6,8 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{
-    InstanceMove, InstanceShutdown, InstanceStartup, JobStatus, OpCode, OpRequest, Precondition,
-    SHUTDOWN_TIMEOUT,
+    InstanceMove, InstanceShutdown, InstanceStartup, InstanceSuspend, JobStatus, OpCode, OpRequest,
+    Precondition, SHUTDOWN_TIMEOUT,
 };
 use gantry_model::units::Millis;
 use gantry_model::workflows::{
@@ -96,7 +96,11 @@ pub(super) fn find_obstacles(
         problem =
             problem.hint(format!("{}: {}", instance.name, departure.remark().unwrap_or_default()));
     }
-    Some(problem.hint("with --stop-instances, they restart elsewhere or stay down meanwhile"))
+    Some(
+        problem
+            .hint("with --stop-instances, they restart elsewhere or stay down meanwhile")
+            .hint("with --suspend-instances, KVM guests wait with their memory on disk"),
+    )
 }
 
 /// Submits a job for each instance that moves or stops, and records it in `displaced`.
@@ -121,10 +125,13 @@ pub(super) fn submit_departures(
                 ignore_offline_nodes: false,
                 discard_memory: false,
             }),
+            Departure::Suspends { .. } => {
+                OpCode::from(InstanceSuspend { instance_name: instance.name.clone() })
+            }
             Departure::Stays { .. } => continue,
         };
         let Some(home) = input.state.nodes.get(&instance.primary) else { continue };
-        let is_stopped = matches!(departure, Departure::Stops { .. });
+        let is_stopped = matches!(departure, Departure::Stops { .. } | Departure::Suspends { .. });
         if let Some(known) = displaced.iter_mut().find(|guest| guest.instance == instance.uuid) {
             known.is_stopped = is_stopped;
         } else {
@@ -151,6 +158,7 @@ fn log_departures(departures: &Departures<'_>, step: &mut WorkflowStep) {
         Departure::Moves(GuestMove { method: MoveMethod::Live, .. }) => "Migrating",
         Departure::Moves(_) => "Failing over",
         Departure::Stops { .. } => "Shutting down",
+        Departure::Suspends { .. } => "Suspending",
         Departure::Stays { .. } => "Leaving behind",
     };
     let mut names_by_verb: Vec<(&str, Vec<&InstanceName>)> = Vec::new();
@@ -267,7 +275,7 @@ pub(super) fn plan_returns<'a>(
     let state = &input.state;
     // Disks that were copied away are also copied back.
     let stops = if rules.stops == StopPolicy::Never { rules.stops } else { StopPolicy::IfNeeded };
-    let rules = DepartureRules { stops, ..rules };
+    let rules = DepartureRules { stops, suspends: false, ..rules };
     let mut planner = Planner::new(state, Reports::Observed(&input.observed), rules, &[])?;
     let mut returns = Vec::new();
     for guest in displaced {
@@ -339,7 +347,9 @@ pub(super) fn report_absent(
         let Some(instance) = find_absent(input, guest) else { continue };
         let name = &instance.name;
         let node = input.state.name_of_node(instance.primary);
-        if guest.is_stopped {
+        if instance.suspension.is_some() {
+            step.warn(format!("  {name} is still suspended, on {node}"));
+        } else if guest.is_stopped {
             step.warn(format!("  {name} is still shut down, on {node}"));
         } else {
             step.warn(format!("  {name} stays on {node} instead of {}", guest.home));

@@ -12,6 +12,9 @@ pub(crate) struct DepartureArgs {
     /// Restart guests that cannot move live on another node, or else shut them down meanwhile
     #[arg(long)]
     stop_instances: bool,
+    /// Suspend KVM guests that cannot move live to disk, instead of restarting or stopping them
+    #[arg(long)]
+    suspend_instances: bool,
     /// Also shut down guests with local disks instead of copying these; implies --stop-instances
     #[arg(long)]
     no_disk_copies: bool,
@@ -27,7 +30,11 @@ impl DepartureArgs {
             (false, true) => StopPolicy::IfNeeded,
             (false, false) => StopPolicy::Never,
         };
-        DepartureRules { stops, ignore_soft_errors: self.ignore_soft_errors }
+        DepartureRules {
+            stops,
+            suspends: self.suspend_instances,
+            ignore_soft_errors: self.ignore_soft_errors,
+        }
     }
 }
 

@@ -97,5 +97,6 @@ fn check_obstacles(plan: &[PlannedDeparture]) -> Result<(), CommandError> {
     Err(CommandError::failure(format!(
         "these instances cannot migrate: {names}; nothing was moved"
     ))
-    .hint("with --stop-instances, they restart elsewhere or stay down meanwhile"))
+    .hint("with --stop-instances, they restart elsewhere or stay down meanwhile")
+    .hint("with --suspend-instances, KVM guests wait with their memory on disk"))
 }

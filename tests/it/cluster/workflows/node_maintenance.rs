@@ -232,12 +232,29 @@ fn a_conflict_of_exclusion_tags_changes_nothing_unless_it_is_accepted() {
 fn a_guest_that_was_stopped_for_the_maintenance_starts_again() {
     simulate(async {
         let cluster = with_instances().await;
-        let rules = DepartureRules { stops: StopPolicy::AvoidCopies, ignore_soft_errors: false };
+        let rules = DepartureRules { stops: StopPolicy::AvoidCopies, ..DepartureRules::default() };
         run(&cluster, leave_with(SECOND, rules)).await;
         assert_eq!(names_on(&cluster, SECOND), ["local", "stopped"]);
         assert_eq!(count_guests(&cluster).await, 2);
         run(&cluster, come_back(SECOND)).await;
         assert_eq!(count_guests(&cluster).await, 3);
+    });
+}
+
+#[test]
+fn a_guest_that_was_suspended_for_the_maintenance_continues_after_a_reboot() {
+    simulate(async {
+        let mut cluster = with_instances().await;
+        let local = cluster.client().find_instance_uuid("local").await.expect("it exists");
+        let stops = StopPolicy::AvoidCopies;
+        let rules = DepartureRules { stops, suspends: true, ignore_soft_errors: false };
+        run(&cluster, leave_with(SECOND, rules)).await;
+        assert!(cluster.state().instances[&local].suspension.is_some());
+        cluster.lose_power(SECOND, None).await;
+        cluster.restart(SECOND).await;
+        run(&cluster, come_back(SECOND)).await;
+        assert_eq!(count_guests(&cluster).await, 3);
+        assert_eq!(cluster.guests().n_boots(local).await.expect("readable"), 1);
     });
 }
 
@@ -270,7 +287,7 @@ fn a_guest_that_a_queued_job_starts_leaves_too() {
     simulate(async {
         let cluster = with_instances().await;
         let startup = queue_start(&cluster, "stopped").await;
-        let rules = DepartureRules { stops: StopPolicy::AvoidCopies, ignore_soft_errors: false };
+        let rules = DepartureRules { stops: StopPolicy::AvoidCopies, ..DepartureRules::default() };
         run(&cluster, leave_with(SECOND, rules)).await;
         assert!(!cluster.state().unfinished.contains(&startup), "it did not wait");
         assert_eq!(count_guests(&cluster).await, 2);

@@ -34,7 +34,10 @@ fn spec(machines: &[MachineNumber], commands: &[&str]) -> RollingSpec {
         nodes: machines.iter().copied().map(ops::node_name).collect(),
         last_node: None,
         steps: commands.iter().copied().map(RollingStep::for_command).collect(),
-        guests: Some(DepartureRules { stops: StopPolicy::AvoidCopies, ignore_soft_errors: false }),
+        guests: Some(DepartureRules {
+            stops: StopPolicy::AvoidCopies,
+            ..DepartureRules::default()
+        }),
         n_parallel: 4,
         timeout: Millis(300_000),
         ignored_errors: Vec::new(),

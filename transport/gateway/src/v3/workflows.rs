@@ -83,7 +83,11 @@ pub(crate) async fn reboot(
         nodes: parse_list("/nodes", &request.nodes)?,
         last_node: None,
         steps: vec![RollingStep::Reboot],
-        guests: Some(to_rules(request.stop_instances, request.ignore_soft_errors)),
+        guests: Some(to_rules(
+            request.stop_instances,
+            request.suspend_instances,
+            request.ignore_soft_errors,
+        )),
         n_parallel: 1,
         timeout: REBOOT_TIMEOUT,
         ignored_errors: Vec::new(),
@@ -96,6 +100,7 @@ pub(crate) async fn reboot(
 pub(crate) async fn plan_maintenance(call: Call) -> ApiResult<JsonList<api::Departure>> {
     let request = api::NodeMaintenance {
         stop_instances: call.choice("stop_instances")?.unwrap_or_default(),
+        suspend_instances: call.flag("suspend_instances"),
         ignore_soft_errors: call.flag("ignore_soft_errors"),
     };
     let spec = maintenance_spec(&call, MaintenanceDirection::Leave, &request).await?;
@@ -135,17 +140,22 @@ async fn maintenance_spec(
     request: &api::NodeMaintenance,
 ) -> ApiResult<WorkflowSpec> {
     let NodeView { name: node, .. } = call.client.get(call.name()).await?;
-    let rules = to_rules(request.stop_instances, request.ignore_soft_errors);
+    let rules =
+        to_rules(request.stop_instances, request.suspend_instances, request.ignore_soft_errors);
     Ok(WorkflowSpec::NodeMaintenance(NodeMaintenanceSpec { node, direction, rules }))
 }
 
-fn to_rules(stop_instances: api::StopInstances, ignore_soft_errors: bool) -> DepartureRules {
+fn to_rules(
+    stop_instances: api::StopInstances,
+    suspends: bool,
+    ignore_soft_errors: bool,
+) -> DepartureRules {
     let stops = match stop_instances {
         api::StopInstances::Never => StopPolicy::Never,
         api::StopInstances::IfNeeded => StopPolicy::IfNeeded,
         api::StopInstances::AvoidCopies => StopPolicy::AvoidCopies,
     };
-    DepartureRules { stops, ignore_soft_errors }
+    DepartureRules { stops, suspends, ignore_soft_errors }
 }
 
 fn to_departure(planned: PlannedDeparture) -> api::Departure {
@@ -158,6 +168,7 @@ fn to_departure(planned: PlannedDeparture) -> api::Departure {
                 MoveMethod::Start | MoveMethod::Restart { .. } => api::DepartureAction::Restarts,
             },
             Departure::Stops { .. } => api::DepartureAction::Stops,
+            Departure::Suspends { .. } => api::DepartureAction::Suspends,
             Departure::Stays { .. } => api::DepartureAction::Stays,
         },
         node: departure.target().map(ToString::to_string),

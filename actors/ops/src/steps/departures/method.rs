@@ -1,6 +1,8 @@
 //! Decides what a move would do to a guest, whichever node it goes to.
 
-use gantry_engine::guests::{MigrationBlocker, find_migration_blocker, find_observed_blocker};
+use gantry_engine::guests::{
+    MigrationBlocker, find_migration_blocker, find_observed_blocker, find_save_blocker,
+};
 use gantry_engine::query::ObservedState;
 use gantry_engine::state::{ClusterState, is_busy};
 use gantry_model::config::Instance;
@@ -57,6 +59,10 @@ impl<'a> Reports<'a> {
     /// Whether the guest is running or should be.
     pub(crate) fn is_up(self, state: &ClusterState, instance: &Instance) -> bool {
         state.should_run(instance) || self.is_running(instance) == Some(true)
+    }
+
+    pub(super) fn can_suspend(self, state: &ClusterState, instance: &Instance) -> bool {
+        find_save_blocker(state, instance, self.guest(instance).flatten()).is_none()
     }
 
     fn blocker(self, state: &ClusterState, instance: &Instance) -> Option<MigrationBlocker> {

@@ -77,7 +77,14 @@ impl<'a> Planner<'a> {
         choose: impl FnOnce(&mut Capacity<'a>) -> Result<(NodeName, Option<String>), String>,
     ) -> Departure {
         let method = find_method(self.state, self.reports, self.rules.stops, instance);
-        let planned = method.map_err(|obstacle| obstacle.to_string()).and_then(|method| {
+        let can_suspend = self.rules.suspends
+            && !is_on_dead_node(self.state, instance)
+            && self.reports.can_suspend(self.state, instance);
+        let method = match method {
+            Ok(MoveMethod::Restart { reason }) if can_suspend => Err(reason),
+            method => method.map_err(|obstacle| obstacle.to_string()),
+        };
+        let planned = method.and_then(|method| {
             let (target, conflict) = choose(&mut self.capacity)?;
             if matches!(method, MoveMethod::Start | MoveMethod::Restart { .. }) {
                 check_isos(self.state, instance, &target).map_err(|fault| fault.message)?;
@@ -97,6 +104,7 @@ impl<'a> Planner<'a> {
             && self.reports.is_up(self.state, instance);
         match planned {
             Ok(guest_move) => Departure::Moves(guest_move),
+            Err(reason) if can_suspend => Departure::Suspends { reason },
             Err(reason) if can_stop => Departure::Stops { reason },
             Err(reason) if is_on_dead_node(self.state, instance) => {
                 let backup = describe_newest_backup(self.state, instance);

@@ -12,11 +12,10 @@ use crate::samples::model::{modify, op, with_movable};
 use crate::samples::with_mirrored;
 
 /// The plan for `web1`, which is on node 2.
-fn plan(fixture: &Fixture, stops: StopPolicy) -> String {
+fn plan(fixture: &Fixture, rules: DepartureRules) -> String {
     let facts = fixture
         .collect_facts(&op("NODE_MIGRATE", json!({ "node_name": "node2" })))
         .expect("it exists");
-    let rules = DepartureRules { stops, ignore_soft_errors: false };
     let planner = Planner::new(&fixture.state, Reports::Asked(&facts), rules, &[node_id(2)]);
     let departure = planner.expect("a valid cluster").plan(fixture.instance());
     let remark = departure.remark().map(|remark| format!(": {remark}"));
@@ -24,7 +23,7 @@ fn plan(fixture: &Fixture, stops: StopPolicy) -> String {
 }
 
 fn assert_plan(fixture: &Fixture, stops: StopPolicy, expected: &str) {
-    let found = plan(fixture, stops);
+    let found = plan(fixture, DepartureRules { stops, ..DepartureRules::default() });
     assert!(found.starts_with(expected), "{found}");
 }
 
@@ -79,4 +78,21 @@ fn local_disks_need_space_in_the_pool_of_their_template() {
     let mut fixture = with_kvm(DiskTemplate::File);
     fixture.info.pools.iter_mut().for_each(|pool| pool.free.0 = 1);
     assert_plan(&fixture, StopPolicy::Never, "stays: too little disk space on node1, node3");
+}
+
+#[test]
+fn only_a_guest_that_cannot_move_live_is_suspended() {
+    let rules = |stops| DepartureRules { stops, suspends: true, ignore_soft_errors: false };
+    let fixture = with_kvm(DiskTemplate::File);
+    assert_eq!(plan(&fixture, rules(StopPolicy::Never)), "moves live, with its disks");
+    let found = plan(&fixture, rules(StopPolicy::AvoidCopies));
+    assert!(found.starts_with("suspends: its disks are local"), "{found}");
+}
+
+#[test]
+fn a_guest_that_cannot_be_suspended_is_not_stopped_without_permission() {
+    let mut fixture = with_kvm(DiskTemplate::File);
+    fixture.nodes.guests.values_mut().for_each(|guest| guest.state = GuestState::IoError);
+    let found = plan(&fixture, DepartureRules { suspends: true, ..DepartureRules::default() });
+    assert!(found.starts_with("stays: it is paused after a disk error"), "{found}");
 }

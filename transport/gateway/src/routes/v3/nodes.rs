@@ -6,6 +6,8 @@ use crate::v3::{firewall, groups, networks, nodes, usage, workflows};
 
 const STOP_INSTANCES: Argument =
     choice::<gantry_api::StopInstances>("stop_instances", "The default is `never`.");
+const SUSPEND_INSTANCES: Argument =
+    argument("suspend_instances", ArgumentKind::Flag, "Suspend KVM guests that cannot move live.");
 const IGNORE_SOFT_ERRORS: Argument = argument(
     "ignore_soft_errors",
     ArgumentKind::Flag,
@@ -30,7 +32,7 @@ pub(super) fn node_routes() -> Vec<Route> {
         operation("plan_maintenance", "GET /3/nodes/{node_name}/maintenance", READ)
             .summary("Show what its maintenance would do to each instance")
             .answers(workflows::plan_maintenance)
-            .with_arguments(&[STOP_INSTANCES, IGNORE_SOFT_ERRORS]),
+            .with_arguments(&[STOP_INSTANCES, SUSPEND_INSTANCES, IGNORE_SOFT_ERRORS]),
         operation("begin_maintenance", "POST /3/nodes/{node_name}/maintenance", WRITE)
             .summary("Take a node out of service")
             .takes_body(workflows::begin_maintenance)
