@@ -96,6 +96,8 @@ pub enum Freeze {
 pub enum QuiesceReason {
     /// For a snapshot. The guest agent, if there is one, freezes the file systems first.
     Snapshot,
+    /// Like `Snapshot`, without a freeze: the guest would continue from its memory frozen.
+    SnapshotWithMemory,
     /// To compare the disks with their copies. Fails unless the copies are complete.
     Comparison,
     /// To switch to the copies of the disks. Fails unless the copies are complete.

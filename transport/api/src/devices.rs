@@ -111,6 +111,8 @@ pub struct Snapshot {
     pub consistency: Option<Consistency>,
     /// Whether the instance's schedule took it, and will remove it.
     pub is_scheduled: bool,
+    /// Whether a guest can continue from it, instead of booting.
+    pub has_memory: bool,
 }
 
 /// An `incomplete` snapshot can only be removed. After `reverting`, the revert must be repeated.
@@ -139,4 +141,14 @@ pub enum Consistency {
 pub struct NewSnapshot {
     /// The default is `snap` and a number.
     pub name: Option<String>,
+    /// Also saves the memory of a running or suspended KVM guest. It needs the right `write`.
+    pub with_memory: bool,
+}
+
+/// Reverts a stopped instance. With the snapshot's memory, it is suspended afterwards.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Revert {
+    /// Ignores the snapshot's memory, so that the instance boots.
+    pub without_memory: bool,
 }

@@ -44,7 +44,7 @@ pub use self::cluster::{
 };
 pub use self::devices::{
     AntiSpoof, Consistency, Disk, DiskPatch, DiskReplacement, Interface, NewDisk, NewInterface,
-    NewSnapshot, Snapshot, SnapshotState,
+    NewSnapshot, Revert, Snapshot, SnapshotState,
 };
 pub use self::envelope::{List, Object, Page, Parameters, Problem};
 pub use self::history::{HistoryEntry, JobEvent, ObjectEvent};

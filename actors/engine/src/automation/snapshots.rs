@@ -138,7 +138,15 @@ fn next_opcode(instance: &Instance, latest: LatestJobs<'_>, now: Timestamp) -> O
         return Some(op.into());
     }
     let name = missing.filter(|_| may_follow(latest.take, now))?;
-    Some(InstanceTakeSnapshot { instance_name, snapshot_name: Some(name), scheduled: true }.into())
+    Some(
+        InstanceTakeSnapshot {
+            instance_name,
+            snapshot_name: Some(name),
+            scheduled: true,
+            with_memory: false,
+        }
+        .into(),
+    )
 }
 
 fn find_problem<'a>(

@@ -205,7 +205,10 @@ impl Instance {
 
     /// The saved memory that the instance needs, each with the node that has it.
     pub fn saved_memory(&self) -> impl Iterator<Item = (NodeUuid, MemoryId)> {
-        self.suspension.iter().map(|suspension| (self.primary, suspension.memory()))
+        let of_snapshot =
+            |snapshot: &Snapshot| Some((snapshot.memory_on?, MemoryId::Snapshot(snapshot.uuid)));
+        let suspended = self.suspension.map(|suspension| (self.primary, suspension.memory()));
+        self.snapshots.iter().filter_map(of_snapshot).chain(suspended)
     }
 
     /// The migration that still needs `migrate --cleanup`, if any.

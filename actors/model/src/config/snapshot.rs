@@ -1,4 +1,4 @@
-//! Snapshots of the disks of an instance. They contain neither its memory nor its configuration.
+//! Snapshots of the disks of an instance. They may contain its memory, but not its configuration.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +30,9 @@ pub struct Snapshot {
     pub state: SnapshotState,
     /// `None` until it has been taken.
     pub capture: Option<CaptureMode>,
+    /// The node that has the guest's memory of that moment, if it was saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_on: Option<NodeUuid>,
     /// The machine's `cloud_init_id` at that moment, which a later reinstallation changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloud_init_id: Option<uuid::Uuid>,

@@ -191,14 +191,19 @@ opcode! {
         /// Let the retention rules of the instance's schedule remove the snapshot. If the schedule
         /// is not active when the job runs, nothing is taken and the result is empty.
         scheduled: bool,
+        /// Also save the memory of the guest, which must be running or suspended.
+        with_memory: bool,
     }
 }
 
 opcode! {
-    /// Reverts the disks of a stopped instance to a snapshot. All snapshots are kept.
+    /// Reverts the disks of a stopped instance to a snapshot. All snapshots are kept. If the
+    /// snapshot has memory, the instance is then suspended with it.
     InstanceRevertSnapshot(instance_name) {
         instance_name: InstanceName as Existing,
         snapshot_name: String,
+        /// Leave the instance stopped, so that it boots.
+        without_memory: bool,
     }
 }
 

@@ -7,11 +7,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{CopyTarget, DiskCopy, Freeze, Hypervisor, QuiesceReason};
-use gantry_model::config::{CaptureMode, Volume};
-use gantry_model::errors::Fault;
+use gantry_model::config::{CaptureMode, MemoryId, Volume};
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{
-    CallOutcome, CallWithAnswer, DiskCreate, InstanceSnapshot, Recovery, SnapshotAction,
+    CallOutcome, CallWithAnswer, DiskCreate, InstanceSnapshot, MemorySource, Recovery,
+    SnapshotAction,
 };
+use gantry_model::rpc::report::GuestState;
 use gantry_storage::{Storage, StorageError, UserSnapshots};
 use gantry_wire::ErrorChain;
 use uuid::Uuid;
@@ -58,6 +60,30 @@ async fn discard(call: &InstanceSnapshot, disks: &[DiskWithStorage<'_>]) -> Resu
         discarded.map_err(disk.fault_mapper("remove the snapshot of"))?;
     }
     Ok(())
+}
+
+async fn discard_memory(hypervisor: &dyn Hypervisor, call: &InstanceSnapshot) -> Result<(), Fault> {
+    let Some(saved) = hypervisor.capabilities().saved_memory else { return Ok(()) };
+    let discarded = saved.discard_memory(call.instance, MemoryId::Snapshot(call.snapshot)).await;
+    discarded.map_err(|error| guest_fault(&error, "remove the memory of the snapshot"))
+}
+
+/// Adds the memory to a snapshot whose disks are captured. A guest must still be paused.
+async fn add_memory(
+    hypervisor: &(dyn Hypervisor + 'static),
+    call: &InstanceSnapshot,
+) -> Result<(), Fault> {
+    let Some(source) = call.memory else { return Ok(()) };
+    let to_fault = |error| guest_fault(&error, "save the memory of the guest");
+    let saved = hypervisor.saved_memory().map_err(to_fault)?;
+    let memory = MemoryId::Snapshot(call.snapshot);
+    let added = match source {
+        MemorySource::Guest => {
+            saved.save_memory(call.instance, memory, call_deadline(COPY_TIMEOUT))
+        }
+        MemorySource::Saved(source) => saved.copy_memory(call.instance, source, memory),
+    };
+    added.await.map_err(to_fault)
 }
 
 async fn take_storage_snapshots(
@@ -121,7 +147,12 @@ async fn take(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
-    let frozen = quiescer.quiesce(instance, QuiesceReason::Snapshot).await.map_err(to_fault)?;
+    let reason = if call.memory.is_some() {
+        QuiesceReason::SnapshotWithMemory
+    } else {
+        QuiesceReason::Snapshot
+    };
+    let frozen = quiescer.quiesce(instance, reason).await.map_err(to_fault)?;
     if let Some(copier) = copier {
         copier.finish(instance).await.map_err(to_fault)?;
     }
@@ -147,8 +178,18 @@ async fn execute(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, 
     match &call.action {
         SnapshotAction::Take => {
             let report = hypervisor.query(instance).await.map_err(to_fault)?;
-            let guest = report.filter(|report| !report.state.has_ended()).map(|_| hypervisor);
-            let taken = take(env, guest, call, &disks).await;
+            let state = report.map(|report| report.state);
+            if call.memory == Some(MemorySource::Guest) && state != Some(GuestState::Running) {
+                let fault = Fault::new(FaultCode::WrongState, "the guest is no longer running");
+                return Err(fault.context(ERROR_CONTEXT));
+            }
+            // The memory of an earlier attempt belongs to an earlier content of the disks.
+            discard_memory(hypervisor, call).await?;
+            let guest = state.filter(|state| !state.has_ended()).map(|_| hypervisor);
+            let taken = match take(env, guest, call, &disks).await {
+                Ok(outcome) => add_memory(hypervisor, call).await.map(|()| outcome),
+                failed => failed,
+            };
             let released = release_guest(hypervisor, instance, &[]).await;
             let mut outcome = taken?;
             outcome.warnings.extend(released.err().map(|error| ErrorChain(&error).to_string()));
@@ -160,7 +201,10 @@ async fn execute(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, 
             }
             take(env, None, call, &disks).await?;
         }
-        SnapshotAction::Remove => discard(call, &disks).await?,
+        SnapshotAction::Remove => {
+            discard_memory(hypervisor, call).await?;
+            discard(call, &disks).await?;
+        }
         SnapshotAction::Check => {
             for disk in &disks {
                 let checked = disk.user_snapshots()?.check(disk.volume, call.snapshot).await;

@@ -56,7 +56,14 @@ fn fetch(fixture: &Fixture) -> DiskFetch {
 pub(crate) fn snapshot(fixture: &Fixture, action: SnapshotAction) -> InstanceSnapshot {
     let snapshot = gantry_model::ids::SnapshotUuid(Uuid::max());
     let hypervisor = HypervisorKind::Fake;
-    InstanceSnapshot { instance: WEB1, hypervisor, snapshot, disks: vec![disk(fixture)], action }
+    InstanceSnapshot {
+        instance: WEB1,
+        hypervisor,
+        snapshot,
+        disks: vec![disk(fixture)],
+        action,
+        memory: None,
+    }
 }
 
 pub(crate) fn save() -> InstanceSavedMemory {

@@ -71,6 +71,7 @@ impl Reversal {
                 snapshot: snapshot.uuid,
                 disks,
                 action: SnapshotAction::Remove,
+                memory: None,
             };
             let name = format!("remove the original of snapshot {}", snapshot.name);
             steps.push(Step::new(name, StepAction::call(old.primary, remove)).may_fail());

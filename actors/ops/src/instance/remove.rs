@@ -2,7 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::config::{AdminState, Disk, DiskDamage, Instance};
+use gantry_model::config::{AdminState, Disk, DiskDamage, Instance, MemoryId};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
@@ -123,6 +123,11 @@ impl LogicalUnit for InstanceRemove {
             let mark =
                 ConfigDelta::InstanceChange { instance: instance.uuid, expected: None, change };
             steps.push(Step::new("mark the disks as lost", StepAction::change(mark)));
+        }
+        for snapshot in &instance.snapshots {
+            if snapshot.memory_on == Some(instance.primary) {
+                steps.push(saved_memory::discard_step(instance, MemoryId::Snapshot(snapshot.uuid)));
+            }
         }
         steps
             .extend(instance.disks.iter().flat_map(|disk| remove_disk_steps(instance, disk, self)));

@@ -9,7 +9,7 @@ use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction};
-use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
+use gantry_model::rpc::calls::{InstanceSnapshot, MemorySource, SnapshotAction};
 use serde::{Deserialize, Serialize};
 
 use crate::{format_names, wrong_state};
@@ -17,7 +17,7 @@ use crate::{format_names, wrong_state};
 /// The plan of a snapshot opcode: the instance before the change, and the snapshot concerned.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct SnapshotPlan {
+pub(crate) struct SnapshotPlan {
     pub(crate) instance: Instance,
     pub(crate) snapshot: Snapshot,
 }
@@ -54,8 +54,19 @@ impl SnapshotPlan {
         let disks = instance.volumes_in(snapshot, node);
         let hypervisor = instance.hypervisor();
         let snapshot = snapshot.uuid;
-        let call =
-            InstanceSnapshot { instance: instance.uuid, hypervisor, snapshot, disks, action };
+        let memory = instance
+            .suspension
+            .map_or(MemorySource::Guest, |suspension| MemorySource::Saved(suspension.memory()));
+        let saves_memory = action == SnapshotAction::Take && self.snapshot.memory_on.is_some();
+        let memory = saves_memory.then_some(memory);
+        let call = InstanceSnapshot {
+            instance: instance.uuid,
+            hypervisor,
+            snapshot,
+            disks,
+            action,
+            memory,
+        };
         StepAction::call(node, call)
     }
 

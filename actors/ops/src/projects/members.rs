@@ -146,10 +146,13 @@ impl Rules<'_> {
                 instance_name: _,
                 snapshot_name: _,
                 scheduled: false,
+                // No quota covers the node's own file system.
+                with_memory: false,
             })
             | OpCode::InstanceRevertSnapshot(InstanceRevertSnapshot {
                 instance_name: _,
                 snapshot_name: _,
+                without_memory: _,
             })
             | OpCode::InstanceRemoveSnapshot(InstanceRemoveSnapshot {
                 instance_name: _,

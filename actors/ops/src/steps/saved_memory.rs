@@ -71,6 +71,11 @@ pub(crate) fn spec_to_load(
         spec.hvparams = spec.hvparams.with_machine(machine);
     }
     spec.hvparams = spec.hvparams.with_accelerator(&saved.report.accelerator);
+    // After a revert, this tells the guest that it has gone back in time.
+    let identity = &mut spec.machine.identity;
+    if identity.generation.is_some() {
+        identity.generation = instance.machine.identity.generation.or(identity.generation);
+    }
     spec.balloon = Some(saved.report.memory).filter(|used| *used < spec.memory);
     Ok(spec)
 }

@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 
 /// List the snapshots of instances
 ///
-/// The column Guest says whether it was stopped, frozen by its agent, or running.
+/// The column Guest says whether it was stopped, frozen by its agent, or running. It says "saved"
+/// if the snapshot has the guest's memory.
 ///
 /// Example: gantry instance list-snapshots web1
 #[derive(Clone, Debug, clap::Args)]
@@ -60,7 +61,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = |key: &str| snapshot[key].as_str().unwrap_or("-").to_owned();
         let time = format_time(Timestamp(snapshot["ctime"].as_u64().unwrap_or_default()), &zone);
         let n_disks = snapshot["disks"].as_array().map_or(0, Vec::len).to_string();
-        vec![text("instance"), text("name"), time, n_disks, text("capture"), text("state")]
+        let has_memory = !snapshot["memory_on"].is_null();
+        let guest = if has_memory { "saved".to_owned() } else { text("capture") };
+        vec![text("instance"), text("name"), time, n_disks, guest, text("state")]
     };
     let mut columns = ["Instance", "Snapshot", "Time", "Disks", "Guest", "State"].map(Column::left);
     columns[3].align_right = true;

@@ -12,7 +12,8 @@ use super::snapshot::parse_snapshot_name;
 
 /// Give the disks of a stopped instance the content of a snapshot
 ///
-/// What was written since is lost. The disks keep their size, and all snapshots stay.
+/// What was written since is lost. The disks keep their size, and all snapshots stay. If the
+/// snapshot has memory, the instance is suspended afterwards, so that a start continues the guest.
 ///
 /// Example: gantry instance revert-snapshot --force web1 before-upgrade
 #[derive(Clone, Debug, clap::Args)]
@@ -23,6 +24,9 @@ pub(crate) struct Args {
     /// Name of the snapshot
     #[arg(value_name = "SNAPSHOT", value_parser = parse_snapshot_name)]
     snapshot_name: String,
+    /// Ignore the snapshot's memory, so that the instance boots
+    #[arg(long)]
+    without_memory: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
@@ -31,7 +35,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { instance_name, snapshot_name, force, job } = args;
+    let Args { instance_name, snapshot_name, without_memory, force, job } = args;
     if !force && job.takes_effect() {
         let question = format!(
             "Instance {instance_name} will lose all that it has written since snapshot \
@@ -40,8 +44,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         confirm_or_abort(ctx, &question, &format!("Revert instance {instance_name}")).await?;
     }
     let message = format!("Instance {instance_name} was reverted to snapshot {snapshot_name}");
-    let request =
-        ctx.request(InstanceRevertSnapshot { instance_name, snapshot_name }, &job.op_options());
+    let op = InstanceRevertSnapshot { instance_name, snapshot_name, without_memory };
+    let request = ctx.request(op, &job.op_options());
     let takes_effect = job.takes_effect();
     let end = run_one(ctx, request, job.submit).await?;
     if end.is_some() && takes_effect { ctx.print_line(&message) } else { Ok(()) }

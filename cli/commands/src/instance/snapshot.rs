@@ -26,13 +26,16 @@ pub(crate) struct Args {
     /// Name of the snapshot; the default is snap1, snap2 and so on
     #[arg(value_name = "SNAPSHOT", value_parser = parse_snapshot_name)]
     snapshot_name: Option<String>,
+    /// Also save the memory of a running or suspended KVM guest; it pauses until that is written
+    #[arg(long)]
+    with_memory: bool,
     #[command(flatten)]
     job: JobArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { instance_name, snapshot_name, job } = args;
-    let op = InstanceTakeSnapshot { instance_name, snapshot_name, scheduled: false };
+    let Args { instance_name, snapshot_name, with_memory, job } = args;
+    let op = InstanceTakeSnapshot { instance_name, snapshot_name, scheduled: false, with_memory };
     match run_op(ctx, op, &job.op_options(), job.submit).await? {
         Some(name) => ctx.print_line(&format!("Snapshot {name} was taken")),
         None => Ok(()),

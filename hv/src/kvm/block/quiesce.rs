@@ -94,7 +94,7 @@ impl KvmHypervisor {
             QuiesceReason::Comparison | QuiesceReason::Switch => {
                 super::mirror::catch_up(guest).await
             }
-            QuiesceReason::Snapshot => Ok(()),
+            QuiesceReason::Snapshot | QuiesceReason::SnapshotWithMemory => Ok(()),
         }
     }
 
@@ -120,7 +120,9 @@ impl Quiesce for KvmHypervisor {
         Box::pin(async move {
             let frozen = match reason {
                 QuiesceReason::Snapshot => self.freeze(instance).await?,
-                QuiesceReason::Comparison | QuiesceReason::Switch => Freeze::NotTried,
+                QuiesceReason::SnapshotWithMemory
+                | QuiesceReason::Comparison
+                | QuiesceReason::Switch => Freeze::NotTried,
             };
             self.with_guest(instance, async |guest| self.pause(guest, reason).await).await?;
             Ok(frozen)

@@ -6,7 +6,8 @@ use gantry_api as api;
 use gantry_model::config::{Snapshot, SnapshotState};
 use gantry_model::opcodes::{InstanceRemoveSnapshot, InstanceRevertSnapshot, InstanceTakeSnapshot};
 
-use crate::call::Call;
+use crate::auth::rights::Right;
+use crate::call::{Call, authorize};
 use crate::response::ApiResult;
 use crate::v3::change::{Opcodes, one};
 use crate::v3::content::{Json, JsonList};
@@ -25,6 +26,7 @@ pub(super) fn snapshot_items(snapshots: &[Snapshot]) -> Vec<api::Snapshot> {
         },
         consistency: snapshot.capture.map(views::consistency),
         is_scheduled: snapshot.is_scheduled,
+        has_memory: snapshot.memory_on.is_some(),
     });
     snapshots.collect()
 }
@@ -41,15 +43,22 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Snapshot>> {
 }
 
 pub(crate) async fn create(call: Arc<Call>, new: api::NewSnapshot) -> Opcodes {
+    if new.with_memory {
+        authorize(&call.client, &call.caller, call.key(), Right::Write)
+            .await
+            .map_err(|error| error.at("/with_memory"))?;
+    }
     one(InstanceTakeSnapshot {
         instance_name: call.instance_name()?,
         snapshot_name: new.name,
+        with_memory: new.with_memory,
         scheduled: false,
     })
 }
 
-pub(crate) async fn revert(call: Arc<Call>, _: NoBody) -> Opcodes {
+pub(crate) async fn revert(call: Arc<Call>, revert: api::Revert) -> Opcodes {
     one(InstanceRevertSnapshot {
+        without_memory: revert.without_memory,
         instance_name: call.instance_name()?,
         snapshot_name: call.parameter("snapshot_name")?,
     })

@@ -23,6 +23,7 @@ fn scheduled(hour: u64) -> Snapshot {
         capture: None,
         cloud_init_id: None,
         is_scheduled: true,
+        memory_on: None,
         missing_on: Default::default(),
     }
 }

@@ -17,6 +17,19 @@ pub struct InstanceSnapshot {
     pub snapshot: SnapshotUuid,
     pub disks: Vec<Volume>,
     pub action: SnapshotAction,
+    /// The memory that [`SnapshotAction::Take`] adds to the snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<MemorySource>,
+}
+
+/// Where the memory of a snapshot comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum MemorySource {
+    /// The running guest, which is paused until its memory is on disk.
+    Guest,
+    Saved(crate::config::MemoryId),
 }
 
 /// What an [`InstanceSnapshot`] does.

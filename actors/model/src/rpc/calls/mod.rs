@@ -34,7 +34,9 @@ pub use backups::{
     MoveChangesStage, NewBackup, NodeBackup,
 };
 pub use clones::{CloneAction, DiskClone, DiskVersion, TargetContent};
-pub use copies::{CopyDestination, CopyStage, InstanceCopyDisks, InstanceSnapshot, SnapshotAction};
+pub use copies::{
+    CopyDestination, CopyStage, InstanceCopyDisks, InstanceSnapshot, MemorySource, SnapshotAction,
+};
 pub use disk::{
     Allocation, DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFence,
     DiskFetch, DiskGrow, DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage,

@@ -71,7 +71,9 @@ pub(crate) fn plan(old: &Instance, new: &Instance) -> Result<Vec<Snapshot>, Faul
         let pairs = old.disks.iter().zip(&new.disks);
         let pairs = pairs.filter(|(original, _)| snapshot.disks.contains(&original.uuid));
         let disks = pairs.map(|(_, copy)| copy.uuid).collect();
-        Snapshot { disks, missing_on: new.secondary.into_iter().collect(), ..snapshot.clone() }
+        let missing_on = new.secondary.into_iter().collect();
+        // Saved memory names the disks that the guest had.
+        Snapshot { disks, missing_on, memory_on: None, ..snapshot.clone() }
     };
     Ok(old.snapshots.iter().map(on_copies).collect())
 }
@@ -109,7 +111,12 @@ impl SnapshotCopy<'_> {
                 own_steps.extend(self.copy_steps(from, to, version, content, done));
             }
             own_steps.extend((!has_volumes).then(|| self.take_step(snapshot)));
-            let mut message = Some(format!("* copying snapshot {}", snapshot.name));
+            let mut message = format!("* copying snapshot {}", snapshot.name);
+            if old.snapshots.iter().any(|old| old.uuid == snapshot.uuid && old.memory_on.is_some())
+            {
+                message.push_str("\n - WARNING: The copy does not have the snapshot's memory");
+            }
+            let mut message = Some(message);
             steps.extend(
                 own_steps.into_iter().map(|step| Step { log_message: message.take(), ..step }),
             );
@@ -147,6 +154,7 @@ impl SnapshotCopy<'_> {
             snapshot: snapshot.uuid,
             disks,
             action: SnapshotAction::TakeOfCopies,
+            memory: None,
         };
         let name = format!("take snapshot {} of the copies", snapshot.name);
         Step::new(name, StepAction::call(new.primary, take))

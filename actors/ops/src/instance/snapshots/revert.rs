@@ -3,32 +3,66 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::SnapshotState::{Ready, Reverting};
+use gantry_model::config::{MemoryId, Suspension};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceRevertSnapshot;
-use gantry_model::rpc::calls::SnapshotAction;
+use gantry_model::rpc::calls::{MemoryAction, SnapshotAction};
 use gantry_model::rpc::facts::{FactQuery, Facts};
+use serde::{Deserialize, Serialize};
 
 use super::SnapshotPlan;
 use crate::steps::disk_damage::check_not_reverting;
 use crate::steps::growth::check_finished;
-use crate::steps::guest;
 use crate::steps::machine::{next_generation, with_identity};
-use crate::{Hook, HookEnv, HookStates, LogicalUnit, log_entry};
+use crate::steps::{guest, saved_memory};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, log_entry, wrong_state};
+
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Plan {
+    target: SnapshotPlan,
+    /// Set if the instance ends up suspended, with the snapshot's memory.
+    suspension: Option<Suspension>,
+}
+
+/// Checks that the guest can continue from the snapshot's memory once the disks are reverted.
+fn check_memory(state: &ClusterState, facts: &Facts, target: &SnapshotPlan) -> Result<(), Fault> {
+    let SnapshotPlan { instance, snapshot } = target;
+    let name = &snapshot.name;
+    if let Some(node) = snapshot.memory_on.filter(|node| *node != instance.primary) {
+        let node = state.name_of_node(node);
+        return Err(wrong_state(format!("the memory of snapshot {name} is on node {node}")));
+    }
+    let spec =
+        saved_memory::spec_to_load(state, facts, instance, MemoryId::Snapshot(snapshot.uuid))?;
+    if spec.disks.iter().any(|disk| !snapshot.disks.contains(&disk.uuid)) {
+        return Err(wrong_state(format!("snapshot {name} lacks a disk that its guest had")));
+    }
+    Ok(())
+}
 
 impl LogicalUnit for InstanceRevertSnapshot {
-    type Plan = SnapshotPlan;
+    type Plan = Plan;
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         guest::instance_lock(state, &self.instance_name)
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        guest::all_guest_queries(state, guest::find(state, &self.instance_name)?)
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = guest::all_guest_queries(state, instance)?;
+        let snapshot =
+            instance.snapshots.iter().find(|snapshot| snapshot.name == self.snapshot_name);
+        if let Some(snapshot) = snapshot.filter(|snapshot| snapshot.memory_on.is_some()) {
+            let query = saved_memory::query(instance, MemoryId::Snapshot(snapshot.uuid));
+            queries.push((instance.primary, query.into()));
+        }
+        Ok(queries)
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<SnapshotPlan, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         crate::instance::settings::check_unprotected(instance, "revert it")?;
         let mut plan = SnapshotPlan::find(instance, &self.snapshot_name)?;
@@ -51,19 +85,27 @@ impl LogicalUnit for InstanceRevertSnapshot {
             identity.cloud_init_id = plan.snapshot.cloud_init_id;
         }
         plan.instance.machine.identity = identity;
-        Ok(plan)
+        let has_memory = plan.snapshot.memory_on.is_some() && !self.without_memory;
+        if has_memory {
+            let advice = "--without-memory reverts only the disks";
+            check_memory(state, facts, &plan)
+                .map_err(|fault| saved_memory::with_advice(fault, advice))?;
+        }
+        let suspension = has_memory.then(|| saved_memory::new_suspension(facts));
+        Ok(Plan { target: plan, suspension })
     }
 
-    fn hook(&self, state: &ClusterState, _plan: Option<&SnapshotPlan>) -> Option<Hook> {
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         Hook::for_instance("instance-revert-snapshot", state, &self.instance_name)
     }
 
-    fn hook_env(&self, states: &HookStates<'_>, plan: &SnapshotPlan) -> HookEnv {
-        states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.snapshot.name)
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.target.snapshot.name)
     }
 
     /// Nothing is rolled back, because the old content is lost once the first disk is reverted.
-    fn steps(&self, plan: &SnapshotPlan, _done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let Plan { target: plan, suspension } = plan;
         let SnapshotPlan { instance, snapshot } = plan;
         let newer = instance.disks.iter().filter(|disk| !snapshot.disks.contains(&disk.uuid));
         let note =
@@ -82,6 +124,17 @@ impl LogicalUnit for InstanceRevertSnapshot {
             plan.mark_step(Ready),
         ];
         steps.extend(crate::steps::disk_damage::clear_step(instance, &snapshot.disks));
+        if let Some(suspension) = *suspension {
+            let copy = MemoryAction::CopyFrom(MemoryId::Snapshot(snapshot.uuid));
+            let copy = saved_memory::call(instance, suspension.memory(), copy);
+            steps.push(Step::new("copy the memory of the snapshot", copy));
+            let mark = saved_memory::suspension_delta(instance.uuid, Some(suspension));
+            let note = " - INFO: The instance is now suspended; its next start continues the guest";
+            steps.push(
+                Step::new("mark instance as suspended", StepAction::change(mark))
+                    .with_message(note),
+            );
+        }
         steps
     }
 }

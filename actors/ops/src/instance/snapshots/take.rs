@@ -3,7 +3,8 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, has_active_snapshot_schedule};
 use gantry_model::config::{
-    DiskTemplate, Instance, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
+    CaptureMode, DiskTemplate, Instance, SNAPSHOTS_MAX, Snapshot, SnapshotState,
+    check_snapshot_name,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, SnapshotUuid};
@@ -19,7 +20,7 @@ use super::{SnapshotPlan, online_nodes};
 use crate::steps::disk_damage::check_intact;
 use crate::steps::growth::check_finished;
 use crate::steps::links::RequiredSpace;
-use crate::steps::{guest, live_copy};
+use crate::steps::{guest, live_copy, saved_memory};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, wrong_input, wrong_state};
 
 #[derive(Serialize, Deserialize)]
@@ -141,6 +142,9 @@ impl LogicalUnit for InstanceTakeSnapshot {
             )));
         }
         guest::check_not_running_elsewhere(state, facts, instance, None)?;
+        if self.with_memory && instance.suspension.is_none() {
+            saved_memory::check_can_save(state, facts, instance)?;
+        }
         check_room(state, facts, instance)?;
         let snapshot = Snapshot {
             uuid: SnapshotUuid(guest::derive_uuid(facts, "snapshot", 0)),
@@ -149,6 +153,7 @@ impl LogicalUnit for InstanceTakeSnapshot {
             disks: instance.disks.iter().map(|disk| disk.uuid).collect(),
             state: SnapshotState::Incomplete,
             capture: None,
+            memory_on: self.with_memory.then_some(instance.primary),
             cloud_init_id: instance.machine.identity.cloud_init_id,
             is_scheduled: self.scheduled,
             missing_on: instance.secondary.into_iter().collect(),
@@ -193,6 +198,9 @@ impl LogicalUnit for InstanceTakeSnapshot {
             let capture = find_snapshot_record(done)
                 .and_then(StepRecord::answer::<InstanceSnapshot>)
                 .copied();
+            // A suspended guest has not written what it caches.
+            let capture =
+                target.instance.suspension.map_or(capture, |_| Some(CaptureMode::Running));
             let ready =
                 Snapshot { state: SnapshotState::Ready, capture, ..target.snapshot.clone() };
             steps.extend(completion_steps(plan, ready, done));

@@ -40,6 +40,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         SnapshotState::Unavailable => "unavailable, because the primary node has no copy of it",
     };
     let guest = snapshot.capture.map_or("", |capture| match capture {
+        _ if snapshot.memory_on.is_some() => "was running, and its memory is saved",
         CaptureMode::Stopped => "was stopped",
         CaptureMode::Frozen => "had frozen its file systems",
         CaptureMode::Running => "was running, so the disks are as after a power failure",

@@ -91,6 +91,7 @@ fn plan_own_snapshot(
         capture: None,
         cloud_init_id: original.machine.identity.cloud_init_id,
         is_scheduled: false,
+        memory_on: None,
         missing_on: Default::default(),
     };
     Ok(Origin::OwnSnapshot(Box::new(SnapshotPlan { instance: original.clone(), snapshot })))
