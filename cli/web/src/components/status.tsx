@@ -25,6 +25,7 @@ export const Tags = ({ tags }: { tags: string[] }) =>
 
 export const INSTANCE_STATES: Record<InstanceStatus, State> = {
   running: ["running", "good"],
+  suspended: ["suspended", "plain"],
   stopped: ["stopped", "plain"],
   offline: ["offline", "plain"],
   stopped_by_guest: ["shut down from inside", "plain"],

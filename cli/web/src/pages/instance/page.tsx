@@ -15,13 +15,16 @@ import { dropOldDisks, removeReplica, setReplica, updateReplica } from "../insta
 import {
   canStart,
   canStop,
+  discardMemory,
   forceOff,
   hasNode,
   isRunning,
+  isSuspended,
   reboot,
   start,
   startFromCd,
   stop,
+  suspend,
 } from "../instances/power";
 import { recover } from "../nodes/actions";
 import { Backups } from "./backups";
@@ -98,7 +101,13 @@ function Controls({ instance }: { instance: Instance }) {
       <ActionMenu
         actions={[
           canStop(instance) && forceOff(name),
-          mayManage && canStart(instance) && !!instance.cdrom && startFromCd(name),
+          mayWrite && isRunning(instance) && suspend(name),
+          isSuspended(instance) && discardMemory(name),
+          mayManage &&
+            canStart(instance) &&
+            !isSuspended(instance) &&
+            !!instance.cdrom &&
+            startFromCd(name),
           mayWrite && hasNode(instance) && migrate(name, instance),
           mayWrite && (!instance.has_local_disks || !!instance.replica) && failOver(name),
           mayWrite && instance.has_local_disks && setReplica(instance),

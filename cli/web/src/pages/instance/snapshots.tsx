@@ -22,7 +22,11 @@ const COLUMNS: Column<Snapshot>[] = [
     value: (row) => row.created,
     cell: (row) => dateTime(row.created) + (row.is_scheduled ? ", by the schedule" : ""),
   },
-  { title: "Guest", cell: (row) => row.consistency && CONSISTENCY[row.consistency] },
+  {
+    title: "Guest",
+    cell: (row) =>
+      row.has_memory ? "with its memory" : row.consistency && CONSISTENCY[row.consistency],
+  },
 ];
 
 export function Snapshots({ instance }: { instance: Instance }) {
@@ -37,7 +41,7 @@ export function Snapshots({ instance }: { instance: Instance }) {
     mayManage && (
       <>
         {(snapshot.state === "ready" || snapshot.state === "reverting") && (
-          <ActionButton action={isRunning(instance) ? stopToRevert : revert(name, snapshot.name)} />
+          <ActionButton action={isRunning(instance) ? stopToRevert : revert(name, snapshot)} />
         )}
         <ActionButton action={remove(name, snapshot.name)} />
       </>
@@ -49,12 +53,21 @@ export function Snapshots({ instance }: { instance: Instance }) {
   );
 }
 
-const revert = (instance_name: string, snapshot_name: string) =>
+const revert = (instance_name: string, { name: snapshot_name, has_memory }: Snapshot) =>
   action("revert_snapshot", {
     verb: "Revert",
     title: `Revert ${instance_name} to ${snapshot_name}`,
     path: { instance_name, snapshot_name },
-    consequence: "The CPUs, the memory and the settings stay as they are now.",
+    Form: has_memory
+      ? ({ Field }) => (
+          <Field.Check
+            name="without_memory"
+            label="Revert only the disks"
+            hint="Otherwise the instance is suspended afterwards, and its next start continues the guest."
+          />
+        )
+      : undefined,
+    consequence: "The CPUs, the size of the memory and the settings stay as they are now.",
     warning: "Everything that was written after the snapshot is lost.",
     confirmation: instance_name,
   });

@@ -18,7 +18,16 @@ export const takeSnapshot = (targets: Targets) =>
   action("create_snapshot", {
     ...applyTo(targets, "Take a snapshot", "Take a snapshot of"),
     isRoutine: true,
-    Form: ({ Field }) => <Field.Text name="name" label="Name" placeholder="Automatic" wide />,
+    Form: ({ Field }) => (
+      <>
+        <Field.Text name="name" label="Name" placeholder="Automatic" wide />
+        <Field.Check
+          name="with_memory"
+          label="Include the memory"
+          hint="The guest pauses until its memory is written. This needs the right to change the cluster."
+        />
+      </>
+    ),
   });
 
 export const clone = ({ name, snapshots }: Instance) =>

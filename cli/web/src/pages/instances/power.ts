@@ -1,4 +1,4 @@
-import { Play, RotateCw, Square } from "lucide-react";
+import { Pause, Play, RotateCw, Square } from "lucide-react";
 import { action } from "../../actions/action";
 import type { InstanceItem } from "../../api/types";
 import { link } from "../../format";
@@ -9,6 +9,8 @@ const warning = "Everything that runs in the guest is interrupted.";
 export const isRunning = ({ status }: InstanceItem) =>
   status === "running" || status === "unexpectedly_running";
 
+export const isSuspended = ({ status }: InstanceItem) => status === "suspended";
+
 /** Whether the instance's node takes requests. */
 export const hasNode = ({ status }: InstanceItem) =>
   status !== "node_down" && status !== "node_offline";
@@ -17,7 +19,10 @@ export const canStart = (instance: InstanceItem) =>
   hasNode(instance) && !isRunning(instance) && instance.status !== "offline";
 
 export const canStop = (instance: InstanceItem) =>
-  hasNode(instance) && instance.status !== "stopped" && instance.status !== "offline";
+  hasNode(instance) &&
+  !isSuspended(instance) &&
+  instance.status !== "stopped" &&
+  instance.status !== "offline";
 
 export const start = (targets: Targets) =>
   action("start_instance", {
@@ -34,6 +39,21 @@ export const stop = (targets: Targets) =>
     values: {},
     warning,
     consequence: "The guest is asked to shut down. After two minutes, its power is cut.",
+  });
+
+export const suspend = (targets: Targets) =>
+  action("suspend_instance", {
+    ...applyTo(targets, "Suspend"),
+    Icon: Pause,
+    warning: "The guest does not answer until you start it again.",
+    consequence: "Its memory is saved on its node, and it later continues where it was.",
+  });
+
+export const discardMemory = (targets: Targets) =>
+  action("stop_instance", {
+    ...applyTo(targets, "Discard memory", "Discard the saved memory of"),
+    values: { discard_memory: true },
+    warning: "Data that the guest has not written to its disks is lost. Its next start boots it.",
   });
 
 export const reboot = (targets: Targets) =>

@@ -7,7 +7,19 @@ import { allows } from "../../session";
 import { backUp } from "../backups/actions";
 import { remove, takeSnapshot } from "./lifecycle";
 import { migrate } from "./placement";
-import { canStart, canStop, forceOff, hasNode, isRunning, reboot, start, stop } from "./power";
+import {
+  canStart,
+  canStop,
+  discardMemory,
+  forceOff,
+  hasNode,
+  isRunning,
+  isSuspended,
+  reboot,
+  start,
+  stop,
+  suspend,
+} from "./power";
 
 export function RowControls({ instance }: { instance: InstanceItem }) {
   const { name } = instance;
@@ -32,6 +44,8 @@ export function RowControls({ instance }: { instance: InstanceItem }) {
           canStop(instance) && stop(name),
           isRunning(instance) && reboot(name),
           canStop(instance) && forceOff(name),
+          may("write") && isRunning(instance) && suspend(name),
+          isSuspended(instance) && discardMemory(name),
           may("write") && hasNode(instance) && migrate(name, instance),
           may("manage") && hasNode(instance) && takeSnapshot(name),
           may("write") && hasNode(instance) && backUp(name),

@@ -19,6 +19,11 @@ function Rules({ Field }: Pick<FormProps<NodeMaintenance>, "Field">) {
         options={STOP_POLICIES}
       />
       <Field.Check
+        name="suspend_instances"
+        label="Suspend guests that cannot move"
+        hint="A KVM guest waits with its memory on disk, and then continues where it was."
+      />
+      <Field.Check
         name="ignore_soft_errors"
         label="Accept conflicts"
         hint="If no better node has room, a guest may go to one that is overcommitted, leaves no reserve for a failure, or has a guest that it should avoid."

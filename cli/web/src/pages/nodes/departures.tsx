@@ -19,6 +19,7 @@ type Props = { node_name: string; rules: Partial<NodeMaintenance> };
 export function Departures({ node_name, rules }: Props) {
   const query = {
     stop_instances: rules.stop_instances ?? "never",
+    suspend_instances: rules.suspend_instances ?? false,
     ignore_soft_errors: rules.ignore_soft_errors ?? false,
   };
   return (
