@@ -188,6 +188,9 @@ fn the_changed_blocks_survive_each_way_to_stop_a_guest() {
     guest.cluster.run_line("instance reboot -t full --shutdown-timeout 0 web1.t");
     guest.wait_for_boot();
     guest.write();
+    guest.cluster.run_line("instance suspend web1.t");
+    guest.cluster.run_line("instance startup web1.t");
+    guest.write();
     // The guest powers itself off, and Gantry only notices it.
     let console = console::open(&guest.cluster, 1, "web1.t", "q");
     guest.cluster.wait_for_status("web1.t", "USER_down");

@@ -93,7 +93,7 @@ fn disks_are_rolled_back_if_the_file_system_fills_up_during_creation() {
 }
 
 /// Launch options that run the daemon in its own mount namespace, which `script` sets up.
-fn launch_with_mounts(cluster: &Cluster, script: &str) -> LaunchOptions {
+pub(crate) fn launch_with_mounts(cluster: &Cluster, script: &str) -> LaunchOptions {
     let script = format!("{script} && exec \"$@\"");
     // Without root, become root in a new user namespace if the system allows that.
     let namespaces =

@@ -60,6 +60,7 @@ mod restores;
 mod routing;
 mod sequences;
 mod service;
+mod suspend;
 mod takeover;
 mod takeover_series;
 mod tools;

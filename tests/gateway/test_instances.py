@@ -38,6 +38,14 @@ class Instances(ClusterTestCase):
         self.api.run_job("POST /3/instances/pending/reboot")
         self.assert_fields(self.api.get("/3/instances/pending"), needs_restart=False, pending_changes=[])
 
+    def test_a_suspended_instance_stops_only_without_its_memory(self):
+        self.api.create("asleep")
+        self.api.run_job("POST /3/instances/asleep/suspend")
+        self.assert_fields(self.api.get("/3/instances/asleep"), status="suspended")
+        self.assert_refused("POST /3/instances/asleep/stop", None, 409)
+        self.api.run_job("POST /3/instances/asleep/stop", {"discard_memory": True})
+        self.assert_fields(self.api.get("/3/instances/asleep"), status="stopped")
+
     def test_a_protected_instance_is_not_removed(self):
         self.api.create("kept")
         self.api.run_job("PATCH /3/instances/kept", {"protected": True})

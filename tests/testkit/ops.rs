@@ -9,8 +9,8 @@ use gantry_model::opcodes::{
     ClusterSetParams, ClusterVerifyGroup, Compression, DiskRequest, GroupRename, GroupSetParams,
     InstanceActivateDisks, InstanceCreate, InstanceFailover, InstanceGrowDisk, InstanceMigrate,
     InstanceMove, InstanceReboot, InstanceRemove, InstanceReplaceDisks, InstanceSetParams,
-    InstanceShutdown, InstanceStartup, NodeRemove, NodeSetParams, RebootType, ReplaceMode,
-    TestDelay,
+    InstanceShutdown, InstanceStartup, InstanceSuspend, NodeRemove, NodeSetParams, RebootType,
+    ReplaceMode, TestDelay,
 };
 use gantry_model::units::{MiB, Millis};
 use gantry_sim::MachineNumber;
@@ -89,6 +89,12 @@ pub fn shutdown(name: &str) -> InstanceShutdown {
         ignore_offline_nodes: false,
         discard_memory: false,
     }
+}
+
+/// Suspends an instance to disk.
+#[must_use]
+pub fn suspend(name: &str) -> InstanceSuspend {
+    InstanceSuspend { instance_name: instance_name(name) }
 }
 
 /// Restarts an instance.

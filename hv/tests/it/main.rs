@@ -21,6 +21,7 @@ mod kvm_post_copy;
 mod kvm_quiesce;
 mod kvm_rate_limits;
 mod kvm_resize;
+mod kvm_saved_memory;
 mod kvm_suspend;
 mod lab;
 mod namespace;

@@ -69,6 +69,16 @@ fn crash_during_migration() {
 }
 
 #[test]
+fn crash_during_suspend() {
+    crash_at_every_failpoint(Operation::Suspend, &["instance.saved-memory", "instance.stop"]);
+}
+
+#[test]
+fn crash_during_resume() {
+    crash_at_every_failpoint(Operation::Resume, &["instance.load", "instance.resume"]);
+}
+
+#[test]
 fn crash_during_rolled_back_migration() {
     crash_at_every_failpoint(Operation::MigrateFailing, &["disk.set-role", "instance.migrate"]);
     let calls = ["disk.set-role", "instance.accept", "instance.stop"];

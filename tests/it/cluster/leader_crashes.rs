@@ -166,6 +166,16 @@ fn crash_during_shutdown_on_the_leader() {
 }
 
 #[test]
+fn crash_during_suspend_on_the_leader() {
+    crash_at_every_failpoint(Operation::Suspend, LEADER);
+}
+
+#[test]
+fn crash_during_resume_on_the_leader() {
+    crash_at_every_failpoint(Operation::Resume, LEADER);
+}
+
+#[test]
 fn crash_during_reboot_on_another_node() {
     crash_at_every_failpoint(Operation::Reboot, MachineNumber(2));
 }

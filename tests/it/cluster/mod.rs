@@ -57,6 +57,7 @@ mod stale_replicas;
 mod start_order;
 mod storage_isolation;
 mod submission;
+mod suspend;
 mod switchover;
 mod transitions;
 mod verify;

@@ -27,6 +27,9 @@ pub(crate) enum Operation {
     CreateUnstarted,
     Startup,
     Shutdown,
+    Suspend,
+    /// The start of a suspended instance.
+    Resume,
     /// The guest is reset in place.
     Reboot,
     /// The guest is stopped and started.
@@ -106,7 +109,9 @@ impl Scenario {
                 vec![]
             }
             Operation::Startup => vec![self.create(), ops::shutdown("web1").into()],
+            Operation::Resume => vec![self.create(), ops::suspend("web1").into()],
             Operation::Shutdown
+            | Operation::Suspend
             | Operation::Reboot
             | Operation::RebootFull
             | Operation::Remove
@@ -130,7 +135,8 @@ impl Scenario {
             | Operation::CreateMirrored
             | Operation::CreateFailing
             | Operation::CreateUnstarted => self.create(),
-            Operation::Startup => ops::startup("web1").into(),
+            Operation::Startup | Operation::Resume => ops::startup("web1").into(),
+            Operation::Suspend => ops::suspend("web1").into(),
             Operation::Shutdown => ops::shutdown("web1").into(),
             Operation::Reboot => ops::reboot("web1", RebootType::Soft).into(),
             Operation::RebootFull => ops::reboot("web1", RebootType::Full).into(),
@@ -153,12 +159,13 @@ impl Scenario {
             Operation::Create
             | Operation::CreateMirrored
             | Operation::Startup
+            | Operation::Resume
             | Operation::Reboot
             | Operation::RebootFull
             | Operation::Failover
             | Operation::Migrate => (JobStatus::Success, 1, 1),
             Operation::MigrateFailing => (JobStatus::Error, 1, 1),
-            Operation::Shutdown => (JobStatus::Success, 1, 0),
+            Operation::Shutdown | Operation::Suspend => (JobStatus::Success, 1, 0),
             Operation::CreateFailing => (JobStatus::Error, 0, 0),
             Operation::CreateUnstarted => (JobStatus::Error, 1, 0),
             Operation::Remove | Operation::RemoveMirrored => (JobStatus::Success, 0, 0),
@@ -186,5 +193,15 @@ impl Scenario {
         // A stopped guest has its disks detached.
         let n_attached = images.iter().filter(|disk| disk.attached).count();
         assert_eq!(n_attached, n_running, "{context}: {images:?}");
+        if matches!(self.operation, Operation::Suspend | Operation::Resume) {
+            let instance = state.instances.values().next().expect("it exists");
+            assert_eq!(instance.suspension.is_some(), n_running == 0, "{context}");
+            let needed: Vec<_> =
+                instance.saved_memory().map(|(_, id)| (instance.uuid, id)).collect();
+            let saved = cluster.guests().saved_memory(cluster.name(self.primary).as_str()).await;
+            assert_eq!(saved.expect("readable"), needed, "{context}");
+            let n_boots = cluster.guests().n_boots(instance.uuid).await.expect("readable");
+            assert_eq!(n_boots, 1, "{context}");
+        }
     }
 }

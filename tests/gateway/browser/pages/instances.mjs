@@ -76,6 +76,18 @@ test("task 12: force off a guest that ignores the power button", async (t) => {
   assert.equal((await instance("stuck")).status, "stopped");
 });
 
+test("suspend a guest, continue it, and discard its memory", async (t) => {
+  await create(t, "asleep", REAL_GUEST);
+  const page = await enter(t, "instances/asleep");
+  await change(page, "Suspend", { inMenu: true });
+  assert.equal((await instance("asleep")).status, "suspended");
+  await routine(page, "Start");
+  assert.equal((await instance("asleep")).status, "running");
+  await change(page, "Suspend", { inMenu: true });
+  await change(page, "Discard memory", { inMenu: true });
+  assert.equal((await instance("asleep")).status, "stopped");
+});
+
 test("task 13: act on many instances", async (t) => {
   const page = await enter(t, "instances?search=web4");
   await fill(page, { "Select all on this page": true, "Select web4": false });
