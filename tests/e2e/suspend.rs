@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use crate::console;
 use crate::disk_full::launch_with_mounts;
 use crate::fixture::{Cluster, eventually, require_qemu};
+use crate::repository::add_repository;
 
 const NAME: &str = "web1.t";
 
@@ -85,4 +86,16 @@ fn each_revert_to_a_snapshot_with_memory_continues_the_guest() {
     }
     cluster.run_line("instance remove-snapshot -f web1.t live");
     assert_eq!(count_files(&cluster), 0);
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn a_backup_of_a_suspended_instance_is_not_listed_as_stopped() {
+    let cluster = Cluster::with_one_node();
+    add_repository(&cluster, "main", &cluster.dir.join("main"));
+    boot_with_flag(&cluster);
+    cluster.run_line("instance suspend web1.t");
+    cluster.run_line("backup create web1.t");
+    let list = cluster.run_line("backup catalog web1.t");
+    assert!(list.contains("running"), "{list}");
 }

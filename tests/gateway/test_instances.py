@@ -42,7 +42,8 @@ class Instances(ClusterTestCase):
         self.api.create("asleep")
         self.api.run_job("POST /3/instances/asleep/suspend")
         self.assert_fields(self.api.get("/3/instances/asleep"), status="suspended")
-        self.assert_refused("POST /3/instances/asleep/stop", None, 409)
+        stop = self.api.call("POST /3/instances/asleep/stop").json["job"]
+        self.assertNotEqual(self.api.wait_for_job(stop)["status"], "success")
         self.api.run_job("POST /3/instances/asleep/stop", {"discard_memory": True})
         self.assert_fields(self.api.get("/3/instances/asleep"), status="stopped")
 

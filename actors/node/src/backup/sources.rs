@@ -26,6 +26,7 @@ use crate::disk::io::{Failure, open_disk_read_only, run_disk_io};
 use crate::disk::{await_closed, find_hypervisor_using};
 use crate::env::NodeEnv;
 use crate::hypervisor::copies::release_guest;
+use crate::hypervisor::saved_memory;
 use crate::image::files::ImageFiles;
 
 const ERROR_CONTEXT: &str = "reach the guest";
@@ -250,6 +251,11 @@ pub(crate) async fn begin(
             Freeze::NotTried => {}
         }
     } else {
+        // A suspended guest has not written what it caches.
+        let saved = saved_memory::list_all(&env.hypervisor_actors).await;
+        if saved_memory::has_suspension(&saved, new.instance) {
+            capture = CaptureMode::Running;
+        }
         for (uuid, disk) in &new.disks {
             let mut source = open_idle_source(env, new, &base, *uuid, disk, warnings).await?;
             match changes::add_checkpoint(env, &moment, disk).await {

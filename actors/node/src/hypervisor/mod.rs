@@ -8,6 +8,7 @@ mod incoming;
 mod outgoing;
 mod polls;
 mod registry;
+pub(crate) mod saved_memory;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,6 @@
 
 use std::time::Duration;
 
-use gantry_model::config::MemoryId;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{LocalAction, LocalActionKind, LocalActionOutcome};
@@ -19,10 +18,11 @@ use gantry_model::rpc::calls::{CallOutcome, InstanceStart, InstanceStop};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 
-use super::{GuestHost, saved_memory};
+use super::GuestHost;
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
+use crate::hypervisor::saved_memory;
 use crate::journal::LastStart;
 
 /// How long a start may take. Attaching disks and creating interfaces takes seconds. A lower value
@@ -108,10 +108,7 @@ async fn start(
         return refuse(FaultCode::WrongState, text);
     }
     let handle = env.hypervisor_handle(spec.hvparams.kind(), "look for saved memory")?;
-    let is_suspension = |(owner, memory): &(InstanceUuid, MemoryId)| {
-        *owner == instance && matches!(memory, MemoryId::Suspension(_))
-    };
-    if !is_paused && saved_memory::list(handle).await?.iter().any(is_suspension) {
+    if !is_paused && saved_memory::has_suspension(&saved_memory::list(handle).await?, instance) {
         let text = format!(
             "instance {} is suspended, and only the master knows whether its memory is still \
              valid; start it with `gnt-instance startup`",

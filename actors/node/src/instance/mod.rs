@@ -7,7 +7,7 @@ pub(crate) mod console;
 pub(crate) mod helper_guest;
 pub(crate) mod hotplug;
 pub(crate) mod local_override;
-pub(crate) mod saved_memory;
+mod saved_memory;
 pub(crate) mod snapshot;
 pub(crate) mod tunnels;
 

@@ -1,9 +1,8 @@
-//! The calls that save the memory of a guest and load it, and the removal of obsolete memory.
+//! The calls that save the memory of a guest and load it.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{HvError, Hypervisor};
-use gantry_model::config::MemoryId;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{
@@ -18,7 +17,6 @@ use crate::disk::attach::detach_all;
 use crate::disk::{record_clients, recover_by_repeating};
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
-use crate::hypervisor::{ANSWER_TIMEOUT, GUEST_TIMEOUT, HypervisorHandle};
 use crate::network::metadata;
 
 /// Whether the guest exists. Fails if it has another epoch.
@@ -116,45 +114,4 @@ impl CallHandler for InstanceLoad {
     fn recover<'a>(&'a self, _: &'a GuestHost) -> BoxFuture<'a, Recovery> {
         recover_by_repeating()
     }
-}
-
-/// The memory that one hypervisor has saved.
-pub(crate) async fn list(
-    handle: &HypervisorHandle,
-) -> Result<Vec<(InstanceUuid, MemoryId)>, Fault> {
-    let Some(saved) = handle.hypervisor.capabilities().saved_memory else { return Ok(Vec::new()) };
-    let listed = handle.guard(ANSWER_TIMEOUT, async { saved.list_memory().await }).await?;
-    listed.map_err(|error| guest_fault(&error, "list saved memory"))
-}
-
-/// The memory that the hypervisors which answer have saved.
-pub(crate) async fn list_all(env: &NodeEnv) -> Vec<(InstanceUuid, MemoryId)> {
-    let mut all = Vec::new();
-    for handle in working_hypervisors(env) {
-        match list(handle).await {
-            Ok(saved) => all.extend(saved),
-            Err(fault) => tracing::debug!(reason = fault.one_line(), "could not list saved memory"),
-        }
-    }
-    all
-}
-
-/// Deletes memory that the master has called obsolete.
-pub(crate) async fn discard_all(
-    env: &NodeEnv,
-    obsolete: &[(InstanceUuid, MemoryId)],
-) -> Result<(), Fault> {
-    for handle in working_hypervisors(env) {
-        let Some(saved) = handle.hypervisor.capabilities().saved_memory else { continue };
-        for &(instance, memory) in obsolete {
-            let discard = async { saved.discard_memory(instance, memory).await };
-            let discarded = handle.guard(GUEST_TIMEOUT, discard).await?;
-            discarded.map_err(|error| guest_fault(&error, "delete obsolete saved memory"))?;
-        }
-    }
-    Ok(())
-}
-
-fn working_hypervisors(env: &NodeEnv) -> Vec<&HypervisorHandle> {
-    env.hypervisor_actors.all().iter().filter(|handle| handle.fault().is_none()).collect()
 }

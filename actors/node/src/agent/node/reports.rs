@@ -16,8 +16,8 @@ use tokio::sync::broadcast;
 
 use super::NodeActor;
 use crate::facts;
+use crate::hypervisor::saved_memory;
 use crate::instance::local_override::resolve_open_actions;
-use crate::instance::saved_memory;
 use crate::journal::Journal;
 use crate::reports::feed::{FeedEffect, FeedEvent};
 use crate::reports::wait::ReportWaiter;
@@ -135,7 +135,7 @@ impl NodeActor {
             let (actions, starts) = read
                 .await
                 .map_err(|error| error.to_fault("read what was done without the master"))?;
-            let saved_memory = saved_memory::list_all(&env).await;
+            let saved_memory = saved_memory::list_all(&env.hypervisor_actors).await;
             if actions.is_empty() && starts.is_empty() && saved_memory.is_empty() {
                 return Ok(());
             }
@@ -152,7 +152,7 @@ impl NodeActor {
             let forgotten = env.run_with_journal("forget instances that have left", forget).await;
             forgotten.map_err(|error| error.to_fault("forget instances that have left"))?;
             // The journal has just checked that the answer is not that of a former master.
-            saved_memory::discard_all(&env, &obsolete_memory).await
+            saved_memory::discard_all(&env.hypervisor_actors, &obsolete_memory).await
         };
         ctx.spawn_then(send, |_, result: Result<(), Fault>, _| {
             if let Err(fault) = result {
