@@ -72,7 +72,7 @@ class OpenApi(ClusterTestCase):
         # These need local disks and a private network. `test_resources` reads them.
         for path in (path for path in readable if not path.endswith(("/replica", "/{port}"))):
             with self.subTest(path):
-                check(self.api.get(path.format(**self.names)), paths[path]["get"])
+                check(self.api.get(path.format(**self.names), user="robot" if "/session/" in path else "admin"), paths[path]["get"])
         for verb in ["stop", "migrate"]:
             check(self.api.call(f"POST /3/instances/db/{verb}?plan=true").json, paths[f"/3/instances/{{instance_name}}/{verb}"]["post"])
 

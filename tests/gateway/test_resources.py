@@ -13,7 +13,8 @@ SECRETS = {"password", "key", "url", "signing_key", "smtp_password"}
 DERIVED = {"modified", "used_cpus", "used_memory_mib", "free_memory_mib", "free_disk_mib", "all_settings", "all_backend_parameters",
            "as_of", "is_current", "queued", "failure", "next_run"}
 # A client does not configure these: it can only end or delete them.
-OTHERS = {"/3/session", "/3/session/password", "/3/jobs/{job_id}", "/3/bin/{entry_uuid}", "/3/instances/{instance_name}/old-disks"}
+OTHERS = {"/3/session", "/3/session/password", "/3/jobs/{job_id}", "/3/bin/{entry_uuid}", "/3/instances/{instance_name}/old-disks",
+          "/3/session/second-factor", "/3/users/{user_name}/second-factor"}
 NAME = "/3/instances/{instance_name}"
 
 

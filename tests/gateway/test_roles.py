@@ -116,6 +116,7 @@ class Roles(ClusterTestCase):
         self.assertEqual({request for request in self.requests_with(*lower) if not request.startswith("GET")}, {
             "POST /3/*/start", "POST /3/*/stop", "POST /3/*/reboot", "PUT /2/*/startup", "PUT /2/*/shutdown", "POST /2/*/reboot",
             "POST /3/session", "DELETE /3/session", "PUT /3/session/password", "POST /3/tokens", "DELETE /3/tokens/0",
+            "POST /3/session/second-factor", "POST /3/session/second-factor/secret", "POST /3/session/second-factor/remove",
             "PUT /2/query/0",
         })
 

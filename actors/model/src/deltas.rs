@@ -102,6 +102,8 @@ pub enum ConfigDelta {
     Notification(NotificationChange),
     /// Users, tokens or projects change. No job does this.
     Account(Box<crate::accounts::AccountChange>),
+    /// A second factor is added or used. No job does this.
+    SecondFactor(Box<crate::accounts::SecondFactorChange>),
     /// The images change.
     Image(crate::config::images::ImageChange),
     /// A firewall rule set is added or replaced, or removed if there are no rules.

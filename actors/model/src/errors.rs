@@ -171,6 +171,8 @@ pub enum FaultDetail {
     ClaimRefused(Option<crate::accounts::QuotaKind>),
     /// The idempotency key of a request belongs to another request.
     KeyReused,
+    /// A user has given too many wrong codes, and must wait.
+    LockedOut,
     /// The innermost message is Ganeti's, which scripts match. This says the same to a person.
     PlainWords(String),
 }

@@ -169,6 +169,12 @@ impl Timestamp {
         has_elapsed || self.0 > now.0.saturating_add(CLOCK_SKEW_MAX.0 * 1000)
     }
 
+    /// The time `duration` later.
+    #[must_use]
+    pub fn plus(self, duration: Millis) -> Self {
+        Self(self.0.saturating_add(duration.0.saturating_mul(1000)))
+    }
+
     /// The microseconds from `earlier` to `self`, saturating at 0.
     #[must_use]
     pub fn micros_since(self, earlier: Self) -> u64 {

@@ -99,6 +99,8 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<gantry_model::messages::QueryProjectUsage>(&to),
         entry::<gantry_model::messages::ChangeAccounts>(&to),
         entry::<gantry_model::messages::QueryAccounts>(&to),
+        entry::<gantry_model::messages::AddSecondFactor>(&to),
+        entry::<gantry_model::messages::UseLoginCode>(&to),
         entry::<gantry_model::messages::QuerySubmission>(&to),
         entry::<gantry_model::messages::QueryBackupResults>(&to),
         entry::<gantry_model::messages::QueryRepositories>(&to),

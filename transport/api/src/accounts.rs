@@ -13,6 +13,7 @@ pub struct User {
     /// For the whole cluster.
     pub right: Option<Right>,
     pub has_password: bool,
+    pub has_second_factor: bool,
     pub projects: Vec<String>,
 }
 

@@ -77,7 +77,10 @@ pub use self::notifications::{
 };
 pub use self::plan::{Change, LockMode, Plan, PlannedLock, PlannedOp, PlannedStep};
 pub use self::replicas::{Replica, ReplicaPatch};
-pub use self::session::{Login, Right, Session};
+pub use self::session::{
+    Login, NewSecondFactor, RecoveryCodes, Right, SecondFactor, SecondFactorRemoval, Session,
+    TotpSecret,
+};
 pub use self::time::Time;
 pub use self::usage::{Period, Usage, UsagePoint};
 pub use self::workflows::{

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gantry_model::accounts::{
-    AccountChange, Accounts, Resources, TOKEN_PREFIX, Token, TokenRequest,
+    AccountChange, AccountLogin, Accounts, LoginCode, Resources, TOKEN_PREFIX, Token, TokenRequest,
 };
 use gantry_model::messages::{
-    AccountsOutcome, ChangeAccounts, QueryAccounts, QueryProjectUsage, cluster_path,
+    AccountsOutcome, AddSecondFactor, ChangeAccounts, QueryAccounts, QueryProjectUsage,
+    UseLoginCode, cluster_path,
 };
 use gantry_model::names::ProjectName;
 use uuid::Uuid;
@@ -70,6 +71,32 @@ impl Client {
         message: &ChangeAccounts,
     ) -> Result<AccountsOutcome, ClientError> {
         self.ask(&cluster_path(), message, READ_TIMEOUT).await.and_then(flatten_reply)
+    }
+
+    /// Gives a user a second factor, and returns the login that replaces the one in `message`.
+    ///
+    /// # Errors
+    /// [`ClientError::Fault`] with `WrongInput` if the code is wrong. [`ClientError::Ask`] if there
+    /// is no reply; the factor may then have been added.
+    pub async fn add_second_factor(
+        &self,
+        message: &AddSecondFactor,
+    ) -> Result<AccountLogin, ClientError> {
+        self.ask(&cluster_path(), message, READ_TIMEOUT).await.and_then(flatten_reply)
+    }
+
+    /// Checks a code of a second factor. It is not retried, because a code is accepted only once.
+    ///
+    /// # Errors
+    /// [`ClientError::Fault`] with `Forbidden` if the code is refused, and [`ClientError::Ask`] if
+    /// there is no reply.
+    pub async fn use_login_code(
+        &self,
+        login: AccountLogin,
+        code: LoginCode,
+    ) -> Result<(), ClientError> {
+        let message = UseLoginCode { login, code };
+        self.ask(&cluster_path(), &message, READ_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Returns what counts against the quota of each of these projects.

@@ -116,13 +116,14 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) -> Result<(), GatewayError> {
     files::prepare(&options.directory)?;
+    let outage = outage::Outage::default();
     let gateway = Arc::new(Gateway {
-        access: auth::Access::new(client.clone(), &options)?,
+        access: auth::Access::new(client.clone(), outage.clone(), &options)?,
         audit: audit::AuditLog::open(&options.directory)?,
         caches: cache::Caches::default(),
         events: v3::events::EventHub::default(),
         jobs: v3::jobs::FollowedJobs::default(),
-        outage: outage::Outage::default(),
+        outage,
         client,
         options,
     });

@@ -21,7 +21,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Holds the error message once the master has been unreachable for longer than [`GRACE_PERIOD`].
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Outage(watch::Sender<Option<String>>);
 
 impl Outage {

@@ -33,7 +33,7 @@ use std::collections::{BTreeMap as Map, BTreeSet as Set};
 use std::io::Write;
 use std::sync::Arc;
 
-use gantry_model::accounts::Accounts;
+use gantry_model::accounts::{Accounts, Authenticator, UserName};
 use gantry_model::config::adoption::{Adoption, AdoptionPhase};
 use gantry_model::config::async_replica::RecoveryPoint;
 use gantry_model::config::backups::Repository;
@@ -180,6 +180,10 @@ pub struct ClusterState {
     pub notifications: Arc<Notifications>,
     /// The users, tokens and projects of the remote API.
     pub accounts: Arc<Accounts>,
+    /// One for each user with a second factor. They are not in `accounts`, which every gateway
+    /// reads again after each change.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<String, Authenticator>"))]
+    pub authenticators: OrdMap<UserName, Authenticator>,
     /// Job filters.
     #[cfg_attr(feature = "schema", schemars(with = "Map<FilterUuid, JobFilter>"))]
     pub filters: OrdMap<FilterUuid, Arc<JobFilter>>,

@@ -35,6 +35,7 @@ mod reports;
 mod repositories;
 mod san_lock;
 mod sealing;
+mod second_factors;
 mod submit;
 mod transitions;
 mod undo;
@@ -341,6 +342,8 @@ impl Actor for ClusterActor {
             .on::<gantry_model::messages::QueryProjectUsage>()
             .on::<gantry_model::messages::ChangeAccounts>()
             .on::<gantry_model::messages::QueryAccounts>()
+            .on::<gantry_model::messages::AddSecondFactor>()
+            .on::<gantry_model::messages::UseLoginCode>()
             .on::<gantry_model::messages::QuerySubmission>()
             .on::<gantry_model::messages::QueryBackupResults>()
             .on::<gantry_model::messages::QueryRepositories>()

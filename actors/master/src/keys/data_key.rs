@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use gantry_engine::state::ClusterState;
 use gantry_link::identity::{CLUSTER_KEY_BYTES, ClusterKey, NONCE_BYTES};
 use gantry_model::config::disks::SharedSecret;
-use gantry_model::config::trust::TrustChange;
+use gantry_model::config::trust::{SealedText, TrustChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::KeyGeneration;
 use gantry_model::names::SecretName;
@@ -135,6 +135,23 @@ fn cipher(key: &[u8; CLUSTER_KEY_BYTES]) -> ClusterKey {
     ClusterKey::new(blake3::derive_key("gantry private parameters", key))
 }
 
+pub(crate) async fn seal_text(context: &MasterContext, text: &str) -> Result<SealedText, Fault> {
+    let mut nonce = [0; NONCE_BYTES];
+    context.system.platform().fill_random(&mut nonce);
+    DataKeys::load(context).await?.encrypt(nonce, text).map(SealedText)
+}
+
+/// `what` names the secret in the fault.
+pub(crate) async fn unseal_text(
+    context: &MasterContext,
+    what: &str,
+    sealed: &SealedText,
+) -> Result<String, Fault> {
+    DataKeys::load(context).await?.decrypt(&sealed.0).ok_or_else(|| {
+        Fault::new(FaultCode::WrongState, format!("{what} was sealed with another cluster key"))
+    })
+}
+
 /// Encrypts the plain values, except for the keyword that removes a parameter.
 pub(crate) async fn seal_private(
     context: &MasterContext,
@@ -144,9 +161,7 @@ pub(crate) async fn seal_private(
         if let PrivateValue::Plain(text) = value
             && text != PARAMETER_DEFAULT
         {
-            let mut nonce = [0; NONCE_BYTES];
-            context.system.platform().fill_random(&mut nonce);
-            let sealed = DataKeys::load(context).await?.encrypt(nonce, text)?;
+            let SealedText(sealed) = seal_text(context, text).await?;
             *value = PrivateValue::Sealed { sealed };
         }
     }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{PasswordHash, Project, ProjectChange, Right, Token, TokenRequest, User, UserName};
+use super::{
+    AccountLogin, PasswordHash, Project, ProjectChange, Right, Token, TokenRequest, User, UserName,
+};
 use crate::ids::Revision;
 use crate::names::ProjectName;
 
@@ -21,6 +23,24 @@ pub struct Accounts {
     pub projects: BTreeMap<ProjectName, Project>,
 }
 
+impl Accounts {
+    /// The current credentials of a user; `None` without a password.
+    #[must_use]
+    pub fn login_of(&self, name: &UserName) -> Option<AccountLogin> {
+        let user = self.users.get(name)?;
+        Some(AccountLogin {
+            user: name.clone(),
+            password: user.password.clone()?,
+            n_factor_changes: user.n_factor_changes,
+        })
+    }
+
+    #[must_use]
+    pub fn has_second_factor(&self, name: &UserName) -> bool {
+        self.users.get(name).is_some_and(|user| user.second_factor.is_some())
+    }
+}
+
 /// A change of the [`Accounts`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -30,9 +50,11 @@ pub enum AccountChange {
     AddUser(UserName),
     SetPassword(UserName, PasswordHash),
     SetRight(UserName, Option<Right>),
-    /// Changes nothing. Refused unless the user still has this password, so that a session cannot
-    /// act after an administrator has locked it out.
-    CheckPassword(UserName, PasswordHash),
+    /// Changes nothing. Refused unless the login is still valid, so that a session cannot act
+    /// after an administrator has locked it out.
+    CheckLogin(AccountLogin),
+    /// Ends the user's logins. Refused if the user has no second factor.
+    RemoveSecondFactor(UserName),
     /// Also removes the user's tokens and memberships.
     RemoveUser(UserName),
     AddToken {

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::SecondFactor;
 use crate::names::ProjectName;
 use crate::text::as_text;
 use crate::units::Timestamp;
@@ -135,6 +136,20 @@ pub struct User {
     pub password: Option<PasswordHash>,
     /// For the whole cluster. Projects can give further rights.
     pub right: Option<Right>,
+    /// With one, the password alone is not a login.
+    pub second_factor: Option<SecondFactor>,
+    /// How often a second factor was added or removed. Each time ends all logins.
+    pub n_factor_changes: u64,
+}
+
+/// The credentials that a user had when a gateway checked them. A login is valid as long as
+/// [`Accounts::login_of`](super::Accounts::login_of) returns the same.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AccountLogin {
+    pub user: UserName,
+    pub password: PasswordHash,
+    pub n_factor_changes: u64,
 }
 
 /// A credential for programs. It never has more rights than its user has at the time.

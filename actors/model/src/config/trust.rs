@@ -50,6 +50,17 @@ impl std::fmt::Debug for SealedSecret {
     }
 }
 
+/// A text that is encrypted in place with a data key, in Base64. It is never printed.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SealedText(pub String);
+
+impl std::fmt::Debug for SealedText {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("SealedText").finish_non_exhaustive()
+    }
+}
+
 /// The public part of a CA.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

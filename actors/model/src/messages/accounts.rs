@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::accounts::{AccountChange, Accounts, Resources};
+use crate::accounts::{
+    AccountChange, AccountLogin, Accounts, LoginCode, Resources, SecondFactor, TotpCode, TotpSecret,
+};
 use crate::errors::Fault;
 use crate::ids::Revision;
 use crate::names::ProjectName;
@@ -42,6 +44,24 @@ pub enum AccountsOutcome {
     Repeated,
 }
 
+/// Gives a user a second factor. Refused with `WrongInput` unless `code` belongs to `secret`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AddSecondFactor {
+    pub login: AccountLogin,
+    pub factor: SecondFactor,
+    pub secret: TotpSecret,
+    pub code: TotpCode,
+}
+
+/// Checks a code of a user who has given the password, and uses it up. Refused with `Forbidden`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UseLoginCode {
+    pub login: AccountLogin,
+    pub code: LoginCode,
+}
+
 /// Asks what counts against the quotas of these projects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -52,6 +72,8 @@ pub struct QueryProjectUsage {
 super::messages! {
     QueryAccounts = "cluster.query-accounts", Operate, Result<Option<Arc<Accounts>>, Fault>;
     ChangeAccounts = "cluster.change-accounts", Operate, Result<AccountsOutcome, Fault>;
+    AddSecondFactor = "cluster.add-second-factor", Operate, Result<AccountLogin, Fault>;
+    UseLoginCode = "cluster.use-login-code", Operate, Result<(), Fault>;
     QueryProjectUsage = "cluster.query-project-usage", Operate,
         Result<BTreeMap<ProjectName, Resources>, Fault>;
 }

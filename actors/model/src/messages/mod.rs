@@ -26,7 +26,10 @@ mod upload;
 mod wait_reason;
 mod workflows;
 
-pub use accounts::{AccountsOutcome, ChangeAccounts, QueryAccounts, QueryProjectUsage};
+pub use accounts::{
+    AccountsOutcome, AddSecondFactor, ChangeAccounts, QueryAccounts, QueryProjectUsage,
+    UseLoginCode,
+};
 pub use actors::{
     ACTOR_ROWS_MAX, ActorList, ActorRow, ActorState, ActorTree, QueryActorTree, QueryActors,
     StallRow, TaskRow, TurnAge, Urgency, inspector_path,

@@ -34,6 +34,9 @@ const COLUMNS: &[Column<Row>] = &[
     column!("has_password", "Password", Bool, |row| Cell::Value(json!(
         row.user.password.is_some()
     ))),
+    column!("has_second_factor", "SecondFactor", Bool, |row| Cell::Value(json!(
+        row.user.second_factor.is_some()
+    ))),
     column!("projects", "Projects", Other, |row| Cell::Value(json!(row.projects))),
 ];
 

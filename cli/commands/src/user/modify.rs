@@ -8,9 +8,10 @@ use serde_json::json;
 use super::password::read_new_password;
 use super::{CLUSTER_RIGHTS, find_right};
 
-/// Change the right or the password of a user
+/// Change the right or the password of a user, or reset the second factor
 ///
-/// A new password ends the user's sessions. Tokens stay valid; `gantry token revoke` ends them.
+/// A new password or a reset ends the user's sessions. Tokens stay valid; `gantry token revoke`
+/// ends them.
 ///
 /// Example: gantry user modify ann --right operate
 #[derive(Clone, Debug, clap::Args)]
@@ -24,6 +25,9 @@ pub(crate) struct Args {
     /// Ask for a new password, or read it from standard input
     #[arg(long)]
     password: bool,
+    /// Remove the second factor and the recovery codes, so that the password alone is a login
+    #[arg(long)]
+    reset_second_factor: bool,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -36,8 +40,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let hash = ctx.machine.hash_password(&password);
         changes.push(AccountChange::SetPassword(args.user.clone(), hash));
     }
+    if args.reset_second_factor {
+        changes.push(AccountChange::RemoveSecondFactor(args.user.clone()));
+    }
     if changes.is_empty() {
-        return Err(CommandError::argument("give --right or --password"));
+        return Err(CommandError::argument("give --right, --password or --reset-second-factor"));
     }
     ctx.client().await?.change_accounts(changes).await?;
     ctx.set_document(json!({ "user": args.user }));

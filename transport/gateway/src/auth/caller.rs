@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gantry_model::accounts::{PasswordHash, UserName};
+use gantry_model::accounts::{AccountLogin, Accounts, UserName};
 use uuid::Uuid;
 
 use super::Access;
@@ -18,8 +18,10 @@ pub(crate) enum Credential {
     Anonymous,
     /// Valid as long as the users file contains this password.
     Password(Password),
-    /// Valid as long as the account has this password.
-    Account(UserName, PasswordHash),
+    /// The password of an account, and a code if the account has a second factor.
+    Account(AccountLogin),
+    /// Only the password of an account that has a second factor. It has no rights.
+    AwaitingCode(AccountLogin),
     Token(Uuid),
     Provider(Arc<Grant>),
 }
@@ -41,6 +43,11 @@ impl Caller {
 
     pub(super) fn new(name: String, credential: Credential) -> Self {
         Self { name, rights: Rights::default(), credential, session: None }
+    }
+
+    /// Only for a login whose factors have all been checked.
+    pub(crate) fn from_account(login: AccountLogin) -> Self {
+        Self::new(login.user.to_string(), Credential::Account(login))
     }
 
     pub(crate) fn is_anonymous(&self) -> bool {
@@ -78,15 +85,21 @@ impl Access {
             (Credential::Password(password), _) => {
                 let users = self.users.get(Users::read);
                 let user = users.local.get(&caller.name).filter(|(stored, _)| stored == password);
-                Ok(user.ok_or_else(login_ended)?.1.clone())
-            }
-            (Credential::Account(name, hash), _) => {
-                let accounts = self.accounts.get(freshness).await?;
-                let stored = accounts.users.get(name).and_then(|user| user.password.as_ref());
-                if stored != Some(hash) || self.is_in_file(name.as_str()) {
+                let (_, rights) = user.ok_or_else(login_ended)?;
+                // Scripts of Ganeti's users send many requests, which must not each ask the master.
+                if self.is_hidden_by_account(&caller.name, Freshness::Recent).await? {
                     return Err(login_ended());
                 }
-                Ok(Rights::of_account(&accounts, name))
+                Ok(rights.clone())
+            }
+            (Credential::Account(login), _) => {
+                let accounts = self.accounts.get(freshness).await?;
+                self.check_login(&accounts, login)?;
+                Ok(Rights::of_account(&accounts, &login.user))
+            }
+            (Credential::AwaitingCode(login), _) => {
+                self.check_login(&*self.accounts.get(freshness).await?, login)?;
+                Ok(Rights::default())
             }
             (Credential::Token(id), _) => {
                 let accounts = self.accounts.get(freshness).await?;
@@ -127,7 +140,26 @@ impl Access {
         Ok(rights)
     }
 
-    /// A user in the file hides the account with the same name.
+    fn check_login(&self, accounts: &Accounts, login: &AccountLogin) -> ApiResult<()> {
+        let is_current = accounts.login_of(&login.user).as_ref() == Some(login);
+        let is_hidden =
+            self.is_in_file(login.user.as_str()) && !accounts.has_second_factor(&login.user);
+        if is_current && !is_hidden { Ok(()) } else { Err(login_ended()) }
+    }
+
+    /// An account with a second factor hides the user in the file with the same name. Otherwise a
+    /// password alone would still be a login under that name.
+    async fn is_hidden_by_account(&self, name: &str, freshness: Freshness) -> ApiResult<bool> {
+        let Ok(name) = name.parse::<UserName>() else { return Ok(false) };
+        tokio::select! {
+            biased;
+            // No request that needs a login is admitted then, and open consoles should survive.
+            _ = self.outage.wait_for_outage() => Ok(false),
+            accounts = self.accounts.get(freshness) => Ok(accounts?.has_second_factor(&name)),
+        }
+    }
+
+    /// A user in the file hides the account with the same name, unless that has a second factor.
     pub(crate) fn is_in_file(&self, name: &str) -> bool {
         self.users.get(Users::read).local.contains_key(name)
     }
@@ -137,12 +169,21 @@ impl Access {
         &self,
         name: &str,
     ) -> ApiResult<Option<(Password, Credential)>> {
-        if let Some((password, _)) = self.users.get(Users::read).local.get(name) {
+        let users = self.users.get(Users::read);
+        if let Some((password, _)) = users.local.get(name)
+            && !self.is_hidden_by_account(name, Freshness::Current).await?
+        {
             return Ok(Some((password.clone(), Credential::Password(password.clone()))));
         }
         let Ok(name) = name.parse::<UserName>() else { return Ok(None) };
         let accounts = self.accounts.get(Freshness::Current).await?;
-        let hash = accounts.users.get(&name).and_then(|user| user.password.clone());
-        Ok(hash.map(|hash| (Password::Argon2(hash.0.clone()), Credential::Account(name, hash))))
+        let Some(login) = accounts.login_of(&name) else { return Ok(None) };
+        let password = Password::Argon2(login.password.0.clone());
+        let credential = if accounts.has_second_factor(&name) {
+            Credential::AwaitingCode(login)
+        } else {
+            Credential::Account(login)
+        };
+        Ok(Some((password, credential)))
     }
 }

@@ -8,6 +8,7 @@ mod caller;
 pub(crate) mod cookies;
 pub(crate) mod oidc;
 pub(crate) mod rights;
+mod second_factor;
 mod throttle;
 pub(crate) mod users;
 
@@ -30,9 +31,11 @@ pub(crate) use self::caller::{Caller, Credential};
 use self::caller::{invalid_token, login_ended};
 use self::oidc::{Grant, Oidc};
 use self::rights::Right;
+pub(crate) use self::second_factor::GivenCode;
 use self::throttle::Throttle;
 use self::users::{Password, Users, hash_password};
 use crate::files::WatchedFile;
+use crate::outage::Outage;
 use crate::response::{ApiError, ApiResult};
 use crate::server::rate_limit_address;
 use crate::{GatewayError, Options, sha256};
@@ -63,6 +66,7 @@ struct UserPermits {
 pub(crate) struct Access {
     users: WatchedFile<Users>,
     pub(crate) accounts: AccountsCopy,
+    outage: Outage,
     pub(crate) oidc: Option<Oidc>,
     allows_anonymous: bool,
     /// The expiry time and user of each session, keyed by the hash of its cookie.
@@ -110,18 +114,23 @@ fn wrong_login() -> ApiError {
 }
 
 impl Access {
-    pub(crate) fn new(client: Client, options: &Options) -> Result<Self, GatewayError> {
+    pub(crate) fn new(
+        client: Client,
+        outage: Outage,
+        options: &Options,
+    ) -> Result<Self, GatewayError> {
         let oidc = options.oidc.clone().map(|oidc| Oidc::new(oidc, &options.directory));
         let users = WatchedFile::new(options.directory.join(users::FILE));
         if options.listen.is_some() {
             // Log problems with the users file at startup, not only at the first login.
             users.get(Users::read);
         }
-        Ok(Self::from_parts(client, users, oidc.transpose()?, options.allows_anonymous))
+        Ok(Self::from_parts(client, outage, users, oidc.transpose()?, options.allows_anonymous))
     }
 
     fn from_parts(
         client: Client,
+        outage: Outage,
         users: WatchedFile<Users>,
         oidc: Option<Oidc>,
         allows_anonymous: bool,
@@ -129,6 +138,7 @@ impl Access {
         Self {
             users,
             accounts: AccountsCopy::new(client),
+            outage,
             oidc,
             allows_anonymous,
             sessions: Mutex::default(),
@@ -155,7 +165,7 @@ impl Access {
                 return self.authenticate_token(rest.trim(), from).await;
             }
             let (name, password) = parse_basic_credentials(headers).ok_or_else(wrong_login)?;
-            return self.authenticate_password(&name, &password, from).await;
+            return self.authenticate_user(&name, &password, None, from).await;
         }
         let key = cookies::SESSION.read(headers).map(|token| sha256(&[token.as_bytes()]));
         let caller =
@@ -266,7 +276,8 @@ impl Access {
         self.validate(&caller, Freshness::Current).await
     }
 
-    pub(crate) async fn authenticate_password(
+    /// The result is not a login if its credential is [`Credential::AwaitingCode`].
+    async fn verify_password(
         &self,
         name: &str,
         candidate: &str,
@@ -307,7 +318,7 @@ impl Access {
         }
         let oidc = self.oidc.as_ref().ok_or_else(invalid_token)?;
         let check = async |(), _permit| Ok(Self::caller_from_grant(oidc.accept(token).await?));
-        // `authenticate_password` rejects names with a colon, so a password is never mistaken for a
+        // `verify_password` rejects names with a colon, so a password is never mistaken for a
         // token.
         self.verify(&format!(":{token}"), "", from, async { Ok(()) }, check).await
     }
@@ -459,8 +470,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_login_that_waits_for_the_master_does_not_block_others() {
         let client = Client::with_transport(Arc::new(NoMaster));
-        let access = Access::from_parts(client, WatchedFile::new("absent".into()), None, false);
-        let mut login = Box::pin(access.authenticate_password("ann", "any", [192, 0, 2, 1].into()));
+        let access = Access::from_parts(
+            client,
+            Outage::default(),
+            WatchedFile::new("absent".into()),
+            None,
+            false,
+        );
+        let mut login = Box::pin(access.verify_password("ann", "any", [192, 0, 2, 1].into()));
         assert!(login.as_mut().now_or_never().is_none());
         assert_eq!(access.password_verifications.available_permits(), CONCURRENT_VERIFICATIONS_MAX);
     }
@@ -468,13 +485,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn guess_counts_even_if_client_disconnects_before_verification() {
         let client = Client::with_transport(Arc::new(NoMaster));
-        let access = Access::from_parts(client, WatchedFile::new("absent".into()), None, false);
+        let access = Access::from_parts(
+            client,
+            Outage::default(),
+            WatchedFile::new("absent".into()),
+            None,
+            false,
+        );
         let _busy =
             access.password_verifications.acquire_many(CONCURRENT_VERIFICATIONS_MAX as u32).await;
         let guess = |n: u8| {
             let password = n.to_string();
             let from = IpAddr::from([192, 0, 2, 1]);
-            let result = access.authenticate_password("ann", &password, from).now_or_never();
+            let result = access.verify_password("ann", &password, from).now_or_never();
             result.and_then(Result::err).map(|error| error.code)
         };
         assert_eq!(Vec::from_iter((0..10).map(guess)), [None; 10]);

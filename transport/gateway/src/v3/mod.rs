@@ -28,6 +28,7 @@ pub(crate) mod openapi;
 pub(crate) mod projects;
 pub(crate) mod replicas;
 pub(crate) mod repositories;
+pub(crate) mod second_factor;
 pub(crate) mod session;
 pub(crate) mod snapshots;
 pub(crate) mod usage;

@@ -5,6 +5,7 @@ use hyper::StatusCode;
 use hyper::header::{LOCATION, SET_COOKIE};
 
 use super::content::Json;
+use super::second_factor::parse_code;
 use super::views;
 use crate::auth::oidc::Oidc;
 use crate::auth::{Caller, Credential, cookies};
@@ -27,7 +28,7 @@ fn session_response(call: &Call, caller: Option<&Caller>) -> Json<api::Session> 
 pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Session>> {
     let caller = match call.gateway.access.identify(&call.headers, call.client_address).await {
         Ok(caller) => Some(caller).filter(|caller| !caller.is_anonymous()),
-        Err(error) if matches!(error.code, "unauthorized" | "forbidden") => {
+        Err(error) if matches!(error.code, "unauthorized" | "code_required" | "forbidden") => {
             crate::dispatch::audit_denial(&call, error).await;
             None
         }
@@ -40,6 +41,8 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Session>> {
 async fn log_in(call: &mut Call, caller: ApiResult<Caller>) -> ApiResult<String> {
     call.caller = match caller {
         Ok(caller) => caller,
+        // The login form learns in this way that it must ask for a code.
+        Err(error) if error.code == "code_required" => return Err(error),
         Err(error) => return Err(crate::dispatch::audit_denial(call, error).await),
     };
     // Logins are rate-limited too, so that they cannot push changes out of the audit log.
@@ -50,9 +53,10 @@ async fn log_in(call: &mut Call, caller: ApiResult<Caller>) -> ApiResult<String>
 }
 
 pub(crate) async fn open(mut call: Call, login: api::Login) -> ApiResult<Json<api::Session>> {
-    let api::Login { user, password } = &login;
+    let api::Login { user, password, code } = &login;
+    let code = code.as_deref().map(|code| parse_code(&call, code)).transpose()?;
     let caller =
-        call.gateway.access.authenticate_password(user, password, call.client_address).await;
+        call.gateway.access.authenticate_user(user, password, code, call.client_address).await;
     let cookie = log_in(&mut call, caller).await?;
     Ok(session_response(&call, Some(&call.caller)).with_header(SET_COOKIE, &cookie))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gantry_api as api;
 use gantry_client::NewToken;
 use gantry_model::accounts::{
-    AccountChange, PasswordHash, TOKEN_DAYS_DEFAULT, Token, TokenRequest, UserName,
+    AccountChange, AccountLogin, PasswordHash, TOKEN_DAYS_DEFAULT, Token, TokenRequest, UserName,
 };
 use gantry_model::messages::{AccountsOutcome, ChangeAccounts};
 use hyper::StatusCode;
@@ -30,7 +30,7 @@ pub(super) async fn apply(call: &Call, changes: Vec<AccountChange>) -> ApiResult
 
 async fn send(call: &Call, changes: Vec<AccountChange>) -> ApiResult<AccountsOutcome> {
     let details = changes.iter().filter_map(|change| match change {
-        AccountChange::CheckPassword(..) => None,
+        AccountChange::CheckLogin(_) => None,
         AccountChange::SetPassword(user, _) => Some(json!({ "set_password": user })),
         AccountChange::AddToken { id, request, .. } => Some(json!({ "add_token": [id, request] })),
         other => Some(json!(other)),
@@ -56,6 +56,7 @@ async fn query(call: &Call) -> ApiResult<Vec<api::User>> {
         name: name.to_string(),
         right: user.right.map(views::right),
         has_password: user.password.is_some(),
+        has_second_factor: user.second_factor.is_some(),
         projects: projects.remove(name).unwrap_or_default(),
     });
     Ok(items.collect())
@@ -111,31 +112,37 @@ pub(crate) async fn change_password(
     call: Call,
     request: api::PasswordChange,
 ) -> ApiResult<Accepted> {
-    let Credential::Account(name, old) = call.caller.credential.clone() else {
-        return Err(ApiError::forbidden(
-            "only a user of the cluster who has logged in with it can change a password",
-        ));
-    };
+    let login = own_login(&call)?;
+    confirm_password(&call, login, "/old_password", &request.old_password).await?;
+    let new = hash(&call, "/new_password", request.new_password).await?;
+    let change = AccountChange::SetPassword(login.user.clone(), new);
+    apply(&call, vec![AccountChange::CheckLogin(login.clone()), change]).await
+}
+
+pub(super) fn own_login(call: &Call) -> ApiResult<&AccountLogin> {
+    match &call.caller.credential {
+        Credential::Account(login) => Ok(login),
+        _ => Err(ApiError::forbidden(
+            "this is only for a user of the cluster who has logged in with a password",
+        )),
+    }
+}
+
+/// Checks the password at `pointer` in the body.
+pub(super) async fn confirm_password(
+    call: &Call,
+    login: &AccountLogin,
+    pointer: &str,
+    password: &str,
+) -> ApiResult<()> {
     let access = &call.gateway.access;
     access.count_change(&call.caller)?;
-    match access
-        .authenticate_password(name.as_str(), &request.old_password, call.client_address)
-        .await
-    {
+    match access.confirm_password(login, password, call.client_address).await {
         Err(error) if error.code == "unauthorized" => {
-            return Err(ApiError::invalid("/old_password", "it is wrong"));
+            Err(ApiError::invalid(pointer, "it is wrong"))
         }
-        result => result?,
-    };
-    let new = hash(&call, "/new_password", request.new_password).await?;
-    apply(
-        &call,
-        vec![
-            AccountChange::CheckPassword(name.clone(), old),
-            AccountChange::SetPassword(name, new),
-        ],
-    )
-    .await
+        result => result,
+    }
 }
 
 async fn hash(call: &Call, pointer: &str, password: String) -> ApiResult<PasswordHash> {
@@ -147,7 +154,7 @@ async fn hash(call: &Call, pointer: &str, password: String) -> ApiResult<Passwor
 fn may_manage(call: &Call, token: &Token) -> bool {
     match &call.caller.credential {
         _ if call.caller.rights.has(Right::Write) => true,
-        Credential::Account(name, _) => token.user == *name,
+        Credential::Account(login) => token.user == login.user,
         Credential::Token(id) => token.id == *id,
         _ => false,
     }
@@ -166,9 +173,9 @@ pub(crate) async fn create_token(
     let requested = parse_optional("/user", new.user)?;
     let mut changes = Vec::new();
     let user = match call.caller.credential.clone() {
-        Credential::Account(name, hash) if requested.as_ref().is_none_or(|user| *user == name) => {
-            changes.push(AccountChange::CheckPassword(name.clone(), hash));
-            name
+        Credential::Account(login) if requested.as_ref().is_none_or(|user| *user == login.user) => {
+            changes.push(AccountChange::CheckLogin(login.clone()));
+            login.user
         }
         _ if call.caller.rights.has(Right::Write) => {
             let own = call.caller.name.parse().ok().filter(|_| call.caller.is_account());

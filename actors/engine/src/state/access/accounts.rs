@@ -53,17 +53,16 @@ impl ClusterState {
             AccountChange::SetPassword(name, hash) => {
                 check_local(name, "password")?;
                 self.user_mut(name)?.password = Some(hash.clone());
+                self.end_lockout(name);
             }
             AccountChange::SetRight(_, Some(Right::Manage)) => {
                 let text = "the right manage only exists in a project; make the user a member";
                 return refuse(FaultCode::WrongInput, text);
             }
             AccountChange::SetRight(name, right) => self.user_mut(name)?.right = *right,
-            AccountChange::CheckPassword(name, hash) => {
-                if self.user_mut(name)?.password.as_ref() != Some(hash) {
-                    return refuse(FaultCode::Forbidden, "the password has changed; log in again");
-                }
-            }
+            // Every login with a code does this, and a new revision would reach every gateway.
+            AccountChange::CheckLogin(login) => return self.check_login(login),
+            AccountChange::RemoveSecondFactor(name) => self.remove_second_factor(name)?,
             AccountChange::RemoveUser(name) => self.remove_user(name)?,
             AccountChange::AddToken { id, secret_hash, request } => {
                 self.add_token(*id, secret_hash, request, at)?;
@@ -122,12 +121,13 @@ impl ClusterState {
         accounts
     }
 
-    fn user_mut(&mut self, name: &UserName) -> Result<&mut User, Fault> {
+    pub(super) fn user_mut(&mut self, name: &UserName) -> Result<&mut User, Fault> {
         let user = self.accounts_mut().users.get_mut(name);
         user.ok_or_else(|| not_known_fault("User", name.as_str()))
     }
 
     fn remove_user(&mut self, name: &UserName) -> Result<(), Fault> {
+        self.authenticators.remove(name);
         let accounts = self.accounts_mut();
         accounts.users.remove(name).ok_or_else(|| not_known_fault("User", name.as_str()))?;
         accounts.tokens.retain(|token| token.user != *name);

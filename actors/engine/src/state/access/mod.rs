@@ -2,4 +2,5 @@
 
 pub(super) mod accounts;
 pub(super) mod quotas;
+mod second_factors;
 pub(super) mod trust;

@@ -123,7 +123,9 @@ impl ClusterState {
             ConfigDelta::NetworkSet { network, .. } => check_network(network),
             ConfigDelta::Repository(_) => forbid("backup repositories"),
             ConfigDelta::Notification(_) => forbid("notifications"),
-            ConfigDelta::Account(_) => forbid("users, tokens or projects in its configuration"),
+            ConfigDelta::Account(_) | ConfigDelta::SecondFactor(_) => {
+                forbid("users, tokens or projects in its configuration")
+            }
             ConfigDelta::Image(_) => forbid("stored images"),
             ConfigDelta::RuleSet { .. } => forbid("firewall rules"),
             ConfigDelta::ClusterSet { cluster, .. } => {

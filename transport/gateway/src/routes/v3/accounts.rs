@@ -3,7 +3,7 @@
 use super::{ANYONE, LOGIN, READ_SOME, WRITE, operation};
 use crate::routes::{Argument, ArgumentKind, Mode, Route, argument};
 use crate::v3::content::Content;
-use crate::v3::{projects, session, users};
+use crate::v3::{projects, second_factor, session, users};
 
 const CALLBACK: [&str; 7] =
     ["code", "state", "error", "error_description", "iss", "session_state", "scope"];
@@ -27,6 +27,18 @@ pub(super) fn login_routes() -> Vec<Route> {
         operation("change_password", "PUT /3/session/password", LOGIN)
             .summary("Change your own password")
             .takes_body(users::change_password),
+        operation("get_second_factor", "GET /3/session/second-factor", LOGIN)
+            .summary("Show whether you have a second factor")
+            .answers(second_factor::show),
+        operation("generate_totp_secret", "POST /3/session/second-factor/secret", LOGIN)
+            .summary("Generate a secret for an authenticator app")
+            .answers(second_factor::generate_secret),
+        operation("add_second_factor", "POST /3/session/second-factor", LOGIN)
+            .summary("Add your second factor, and get recovery codes")
+            .takes_body(second_factor::add),
+        operation("remove_second_factor", "POST /3/session/second-factor/remove", LOGIN)
+            .summary("Remove your second factor")
+            .takes_body(second_factor::remove),
         operation("start_oidc_login", "GET /3/oidc/start", ANYONE)
             .summary("Go to the OpenID provider")
             .answers(session::start_oidc_login)
@@ -56,6 +68,9 @@ pub(super) fn user_routes() -> Vec<Route> {
         operation("delete_user", "DELETE /3/users/{user_name}", WRITE)
             .summary("Remove a user, with all tokens")
             .answers(users::delete),
+        operation("reset_second_factor", "DELETE /3/users/{user_name}/second-factor", WRITE)
+            .summary("Remove a user's second factor")
+            .answers(second_factor::reset),
         operation("list_tokens", "GET /3/tokens", LOGIN)
             .summary("List your tokens, or all with `write`")
             .answers(users::list_tokens),
