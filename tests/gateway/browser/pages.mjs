@@ -9,5 +9,6 @@ import "./pages/images.mjs";
 import "./pages/backups.mjs";
 import "./pages/infrastructure.mjs";
 import "./pages/accounts.mjs";
+import "./pages/second-factor.mjs";
 import "./pages/monitoring.mjs";
 import "./pages/nodes.mjs";

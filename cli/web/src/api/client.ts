@@ -10,6 +10,7 @@ export const NO_ANSWER = "The gateway does not answer.";
 /** Its message can be shown to the user. */
 export class ApiError extends Error {
   readonly pointer?: string | null;
+  readonly code?: string;
 
   constructor(
     readonly status: number,
@@ -17,6 +18,7 @@ export class ApiError extends Error {
   ) {
     super(problem?.detail ?? `The gateway has answered ${status}.`);
     this.pointer = problem?.pointer;
+    this.code = problem?.code;
   }
 }
 

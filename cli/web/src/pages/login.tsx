@@ -1,17 +1,24 @@
 import { type SyntheticEvent, useState } from "react";
-import { call, messageOf } from "../api/client";
+import { ApiError, call, messageOf } from "../api/client";
 import type { Session } from "../api/types";
 import { Problem } from "../components/loading";
 
 export function Login(props: { hasOidc: boolean; onLogin: (session: Session) => void }) {
   const [error, setError] = useState(providerFailure);
+  const [needsCode, setNeedsCode] = useState(false);
+
+  function explain(error: unknown) {
+    if (error instanceof ApiError && error.code === "code_required") setNeedsCode(true);
+    else setError(messageOf(error).replace(/^code: /, ""));
+  }
 
   function submit(event: SyntheticEvent<HTMLFormElement>) {
     event.preventDefault();
     setError(undefined);
     const form = new FormData(event.currentTarget);
-    const body = { user: `${form.get("user")}`, password: `${form.get("password")}` };
-    call("log_in", { body }).then(props.onLogin, (error) => setError(messageOf(error)));
+    const code = needsCode ? `${form.get("code")}` : undefined;
+    const body = { user: `${form.get("user")}`, password: `${form.get("password")}`, code };
+    call("log_in", { body }).then(props.onLogin, explain);
   }
 
   return (
@@ -22,12 +29,32 @@ export function Login(props: { hasOidc: boolean; onLogin: (session: Session) => 
         </h1>
         <label className="field">
           User
-          <input name="user" autoComplete="username" autoCapitalize="none" required autoFocus />
+          <input
+            name="user"
+            onChange={() => setNeedsCode(false)}
+            autoComplete="username"
+            autoCapitalize="none"
+            required
+            autoFocus
+          />
         </label>
         <label className="field">
           Password
           <input name="password" type="password" autoComplete="current-password" required />
         </label>
+        {needsCode && (
+          <label className="field">
+            Code from your app, or a recovery code
+            <input
+              name="code"
+              autoComplete="one-time-code"
+              autoCapitalize="none"
+              spellCheck={false}
+              required
+              autoFocus
+            />
+          </label>
+        )}
         <Problem text={error} />
         <button className="main">Log in</button>
         {props.hasOidc && (

@@ -3,6 +3,7 @@ import { ActionButton } from "../../actions/host";
 import type { PasswordChange } from "../../api/types";
 import { Empty, Facts, Section, Title } from "../../components/layout";
 import { useSession } from "../../session";
+import { SecondFactor } from "./second-factor";
 import { Tokens, createToken } from "./tokens";
 
 export function Account() {
@@ -17,6 +18,7 @@ export function Account() {
           "Highest right for instances": instances ?? "none",
         }}
       />
+      {has_account && <SecondFactor />}
       <Section
         title="Your tokens"
         controls={has_account && <ActionButton action={createToken()} />}
@@ -26,7 +28,7 @@ export function Account() {
         ) : (
           <Empty>
             Your login comes from the gateway's users file or from single sign-on, so you cannot
-            create tokens or change your password here.
+            create tokens, change your password or add a second factor here.
           </Empty>
         )}
       </Section>

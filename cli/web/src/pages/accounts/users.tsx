@@ -17,21 +17,24 @@ const CLUSTER_RIGHTS = optional(
 
 const usesProvider = (user: User) => user.name.startsWith("oidc:");
 
+function describeLogin(user: User) {
+  if (usesProvider(user)) return "single sign-on";
+  if (user.has_second_factor) return "password and code";
+  return user.has_password ? "password" : "only tokens";
+}
+
 const COLUMNS: Column<User>[] = [
   { title: "Name", value: (user) => user.name },
   { title: "Cluster right", value: (user) => user.right ?? "none" },
   { title: "Projects", cell: (user) => commas(user.projects) },
-  {
-    title: "Login",
-    value: (user) =>
-      usesProvider(user) ? "single sign-on" : user.has_password ? "password" : "only tokens",
-  },
+  { title: "Login", value: describeLogin },
 ];
 
 const controls = (user: User) => (
   <>
     {!usesProvider(user) && <AdminButton action={createToken(user.name)} />}
     <AdminButton action={change(user)} />
+    {user.has_second_factor && <AdminButton action={resetSecondFactor(user.name)} />}
     <AdminButton action={remove(user.name)} />
   </>
 );
@@ -105,6 +108,14 @@ const change = (user: User) =>
         )}
       </>
     ),
+  });
+
+const resetSecondFactor = (user_name: string) =>
+  action("reset_second_factor", {
+    verb: "Reset the second factor",
+    title: `Reset the second factor of ${user_name}`,
+    path: { user_name },
+    warning: "The user's sessions end, and the password alone is enough to log in again.",
   });
 
 const remove = (user_name: string) =>
