@@ -12,7 +12,7 @@ use std::time::Duration;
 use gantry_link::Link;
 use gantry_master::job::hosting::{job_host_path, spawn_job_host};
 use gantry_master::{
-    CertificateSigner, LockWaits, Master, MasterConfig, NotificationSender, witness,
+    AcmeClient, CertificateSigner, LockWaits, Master, MasterConfig, NotificationSender, witness,
 };
 use gantry_model::config::Node;
 use gantry_model::config::trust::RevocationList;
@@ -80,6 +80,8 @@ pub struct CandidateParts {
     pub signer: Arc<dyn CertificateSigner>,
     /// Delivers notifications while this node is the master.
     pub notification_sender: Arc<dyn NotificationSender>,
+    /// Orders the certificate of the gateways while this node is the master.
+    pub acme_client: Arc<dyn AcmeClient>,
 }
 
 /// The open log of a Raft member, and the state of the tasks that use it.
@@ -87,6 +89,7 @@ pub struct RaftMember {
     store: Store,
     signer: Arc<dyn CertificateSigner>,
     notification_sender: Arc<dyn NotificationSender>,
+    acme_client: Arc<dyn AcmeClient>,
     /// Stops the tasks. Each of them holds a receiver.
     stop_tasks: watch::Sender<bool>,
     /// Set when the leader is known.
@@ -100,7 +103,7 @@ impl RaftMember {
         parts: CandidateParts,
         known_revision: Revision,
     ) -> Result<Self, DaemonError> {
-        let CandidateParts { log, signer, notification_sender } = parts;
+        let CandidateParts { log, signer, notification_sender, acme_client } = parts;
         let transport = Arc::new(LinkRaftTransport::new(system.clone()));
         let config = log.store_config(system.node().into(), system.platform(), transport);
         let store = Store::open(StoreConfig { known_revision, ..config }).await;
@@ -108,6 +111,7 @@ impl RaftMember {
             store: store.map_err(DaemonError::context("open the log"))?,
             signer,
             notification_sender,
+            acme_client,
             stop_tasks: watch::Sender::new(false),
             leader_known: watch::Sender::new(false),
         })
@@ -258,6 +262,7 @@ impl Assembly {
             node: store.node(),
             signer: Arc::clone(&member.signer),
             notification_sender: Arc::clone(&member.notification_sender),
+            acme_client: Arc::clone(&member.acme_client),
             lock_waits: Arc::clone(&self.lock_waits),
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
             vcs_version: option_env!("GANTRY_VCS_VERSION").unwrap_or_default().to_owned(),

@@ -5,6 +5,7 @@
 //! calls it through `LocalMachine`; embedders use the same API. It makes no cluster-level
 //! decisions.
 
+mod acme;
 mod assembly;
 pub mod backends;
 mod certificates;

@@ -13,6 +13,7 @@ use gantry_runtime::Platform;
 use gantry_store::{Leadership, Store};
 use tokio::sync::watch;
 
+use crate::acme::NetworkAcmeClient;
 use crate::assembly::{Assembly, CandidateParts, run_until_set, stop_tasks, wait_until_set};
 use crate::certificates::Certificates;
 use crate::error::DaemonError;
@@ -99,8 +100,12 @@ impl RoleChanger {
         let state_dir = &self.membership.state_dir;
         let keyring = open_keyring(state_dir, file, assembly.system().platform())?;
         let log = LogParts::real(state_dir.log_dir(), file.log_in_use);
-        let notification_sender = Arc::new(NetworkSender);
-        let parts = CandidateParts { log, signer: keyring.clone(), notification_sender };
+        let parts = CandidateParts {
+            log,
+            signer: keyring.clone(),
+            notification_sender: Arc::new(NetworkSender),
+            acme_client: Arc::new(NetworkAcmeClient),
+        };
         let member = assembly.open_new_log(parts).await?;
         // The node may vote as soon as it answers Raft, and must then never start without this log.
         self.mark_log_in_use().await?;

@@ -19,6 +19,7 @@ use gantry_wire::{BootId, ErrorChain, Role};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
+use crate::acme::NetworkAcmeClient;
 use crate::assembly::{Assembly, CandidateParts, NodeParts, wait_until_set};
 use crate::certificates::{Certificates, NodeRenewer};
 use crate::error::DaemonError;
@@ -221,6 +222,7 @@ impl RunningNode {
                 log,
                 signer,
                 notification_sender: Arc::new(NetworkSender),
+                acme_client: Arc::new(NetworkAcmeClient),
             }),
             node_config: node_config(
                 &state_dir,

@@ -19,6 +19,7 @@ use gantry_wire::{NodeId, Role};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use crate::acme::{AcmeClient, Challenges};
 use crate::down_nodes::DownNodes;
 use crate::job::guest_memory::GuestMemoryCache;
 use crate::keys::data_key::DataKeys;
@@ -125,6 +126,8 @@ pub struct MasterConfig {
     pub signer: Arc<dyn CertificateSigner>,
     /// Delivers mails, webhooks and heartbeats.
     pub notification_sender: Arc<dyn NotificationSender>,
+    /// Orders the certificate of the gateways.
+    pub acme_client: Arc<dyn AcmeClient>,
     /// Lock wait metrics, shared by all master terms of the process.
     pub lock_waits: Arc<LockWaits>,
     /// Version of the program, for `gnt-cluster version` and `info`.
@@ -148,6 +151,7 @@ pub(crate) struct MasterContext {
     /// The health checks from which incidents are derived.
     pub(crate) surveys: Arc<Surveys>,
     pub(crate) tasks: Arc<TaskOutcomes>,
+    pub(crate) acme_challenges: Challenges,
     /// The nodes whose management controllers must be checked at once.
     pub(crate) controller_rechecks: Arc<Mutex<BTreeSet<NodeUuid>>>,
     /// The status of the master IP.

@@ -4,6 +4,7 @@
 //! becomes the Raft leader and stops them when it loses leadership. They never touch hypervisors,
 //! storage, files or processes; they send such work to the node's actors.
 
+mod acme;
 mod cluster;
 mod context;
 mod down_nodes;
@@ -21,6 +22,7 @@ mod term;
 pub mod witness;
 mod workflows;
 
+pub use acme::{AcmeClient, AcmeOrder, Challenges};
 pub use context::{CertificateSigner, MasterConfig, SignError};
 pub use lock_waits::{LockWaits, LockWaitsSnapshot};
 pub use notifications::{Delivery, NotificationSender};

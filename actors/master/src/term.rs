@@ -75,6 +75,7 @@ impl Master {
             data_keys: Arc::default(),
             surveys: Arc::default(),
             tasks: Arc::default(),
+            acme_challenges: Default::default(),
             controller_rechecks: Arc::default(),
             master_ip: MasterIpHandle::default(),
             networks: Default::default(),

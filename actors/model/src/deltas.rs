@@ -104,6 +104,8 @@ pub enum ConfigDelta {
     Account(Box<crate::accounts::AccountChange>),
     /// A second factor is added or used. No job does this.
     SecondFactor(Box<crate::accounts::SecondFactorChange>),
+    /// The certificate of the gateways, or how it is ordered, changes. No job does this.
+    Acme(Box<crate::acme::AcmeChange>),
     /// The images change.
     Image(crate::config::images::ImageChange),
     /// A firewall rule set is added or replaced, or removed if there are no rules.

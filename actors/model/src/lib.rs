@@ -13,6 +13,7 @@ pub const HAS_TEST_FEATURES: bool =
     cfg!(any(feature = "next-version", feature = "fault-injection"));
 
 pub mod accounts;
+pub mod acme;
 pub mod compat;
 pub mod config;
 pub mod deltas;

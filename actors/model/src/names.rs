@@ -60,7 +60,7 @@ pub struct NameError {
     pub reason: &'static str,
 }
 
-fn validate_name(what: &'static str, text: &str) -> Result<String, NameError> {
+pub(crate) fn validate_name(what: &'static str, text: &str) -> Result<String, NameError> {
     let name = text.to_ascii_lowercase();
     let invalid = |reason| Err(NameError { what, name: text.chars().take(80).collect(), reason });
     if name.is_empty() {

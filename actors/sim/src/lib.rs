@@ -4,6 +4,7 @@
 //! clusters. Use them inside [`gantry_runtime::simulate`]. They use no real sockets, threads or
 //! clocks, and the simulated network trusts roles without certificates.
 
+mod acme;
 mod addresses;
 mod authority;
 mod crash;

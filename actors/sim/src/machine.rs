@@ -216,6 +216,7 @@ impl Machine {
             log: self.log_parts(),
             signer: Arc::new(SimAuthority),
             notification_sender: Arc::new(env.receivers.clone()),
+            acme_client: Arc::new(crate::acme::UnreachableCa),
         }
     }
 

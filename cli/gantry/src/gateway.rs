@@ -131,6 +131,7 @@ fn to_options(args: GatewayArgs) -> Options {
         directory,
         listen,
         uses_tls,
+        acme_listen: args.acme_listen,
         trusted_proxies: TrustedProxies(args.trusted_proxies),
         allows_anonymous,
         oidc,

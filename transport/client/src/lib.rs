@@ -18,6 +18,7 @@
 #![doc = include_str!("guide_end.md")]
 
 mod accounts;
+mod acme;
 mod certificates;
 mod client;
 

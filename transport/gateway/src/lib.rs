@@ -8,6 +8,7 @@
 
 #![warn(missing_docs)]
 
+mod acme;
 mod audit;
 mod auth;
 mod cache;
@@ -63,12 +64,14 @@ pub type Forecaster = fn(Scenario) -> BoxFuture<'static, Result<Forecast, Fault>
 /// The services that a gateway runs and their addresses.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Holds `users`, `rapi.pem`, `hmac.key`, `oidc-secret` and `audit.log`.
+    /// Holds `users`, `rapi.pem`, `acme.pem`, `hmac.key`, `oidc-secret` and `audit.log`.
     pub directory: PathBuf,
     /// The address of the remote API and the web interface.
     pub listen: Option<SocketAddr>,
     /// False if a reverse proxy terminates TLS.
     pub uses_tls: bool,
+    /// The address at which the challenges of an ACME CA are answered, in plain HTTP.
+    pub acme_listen: Option<SocketAddr>,
     /// The reverse proxies that may name the address of a client, for limits and the audit log.
     pub trusted_proxies: TrustedProxies,
     /// Whether anonymous requests may read what Ganeti shows without a login.
@@ -134,6 +137,12 @@ pub async fn run(
         services.spawn(server::start(&gateway, address).await?);
         services.spawn(outage::watch(Arc::clone(&gateway)));
         services.spawn(preload(Arc::clone(&gateway)));
+        if options.uses_tls {
+            services.spawn(acme::follow_certificate(Arc::clone(&gateway)));
+        }
+    }
+    if let Some(address) = options.acme_listen {
+        services.spawn(acme::serve_challenges(&gateway, address).await?);
     }
     if let Some(address) = options.mond {
         services.spawn(compat::mond::start(&gateway, address).await?);

@@ -21,7 +21,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
-use crate::tls::Tls;
 use crate::{Gateway, GatewayError, TrustedProxies};
 
 /// The maximum number of connections, at about 40 KiB each. A lower value rejects event streams.
@@ -119,7 +118,7 @@ pub(crate) async fn start(
     address: SocketAddr,
 ) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
     let listener = bind(address, TcpListener::bind).await?;
-    let tls = if gateway.options.uses_tls { Some(Tls::open(gateway).await?) } else { None };
+    let tls = if gateway.options.uses_tls { Some(crate::tls::open(gateway).await?) } else { None };
     let address = listener.local_addr().unwrap_or(address);
     let is_tls = tls.is_some();
     tracing::info!("serving http{}://{address}", if is_tls { "s" } else { "" });
@@ -132,7 +131,7 @@ pub(crate) async fn start(
 pub(crate) async fn serve(
     listener: TcpListener,
     connections_max: usize,
-    tls: Option<Tls>,
+    tls: Option<TlsAcceptor>,
     proxies: TrustedProxies,
     router: Router,
 ) {
@@ -155,7 +154,7 @@ pub(crate) async fn serve(
         let (Some(peer), Ok(permit)) = (admitted, permits.clone().try_acquire_owned()) else {
             continue;
         };
-        let acceptor = tls.as_ref().map(Tls::acceptor);
+        let acceptor = tls.clone();
         let peer = Arc::new(peer);
         let router = router.clone();
         gantry_tasks::spawn_once(async move {
@@ -187,13 +186,13 @@ async fn handshake(tls: TlsAcceptor, mut stream: TcpStream) -> io::Result<TlsStr
 
 async fn serve_connection(
     stream: TcpStream,
-    acceptor: Option<Result<TlsAcceptor, String>>,
+    acceptor: Option<TlsAcceptor>,
     router: Router,
     peer: Arc<Peer>,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     stream.set_nodelay(true)?;
     setsockopt(&stream, sockopt::TcpUserTimeout, &STALL_TIMEOUT_MS)?;
-    let stream: Box<dyn Stream> = match acceptor.transpose()? {
+    let stream: Box<dyn Stream> = match acceptor {
         Some(tls) => Box::new(timeout(HEAD_TIMEOUT, Box::pin(handshake(tls, stream))).await??),
         None => Box::new(stream),
     };

@@ -34,6 +34,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use gantry_model::accounts::{Accounts, Authenticator, UserName};
+use gantry_model::acme::Acme;
 use gantry_model::config::adoption::{Adoption, AdoptionPhase};
 use gantry_model::config::async_replica::RecoveryPoint;
 use gantry_model::config::backups::Repository;
@@ -184,6 +185,8 @@ pub struct ClusterState {
     /// reads again after each change.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, Authenticator>"))]
     pub authenticators: OrdMap<UserName, Authenticator>,
+    /// The certificate of the gateways with its sealed keys, if the master orders one.
+    pub acme: Option<Arc<Acme>>,
     /// Job filters.
     #[cfg_attr(feature = "schema", schemars(with = "Map<FilterUuid, JobFilter>"))]
     pub filters: OrdMap<FilterUuid, Arc<JobFilter>>,

@@ -6,6 +6,7 @@
 //! `engine::jobs::Scheduler` orders the queue, and each job has its own actor.
 
 mod accounts;
+mod acme;
 pub(crate) mod adoption;
 mod archive;
 mod backup_rounds;
@@ -344,6 +345,10 @@ impl Actor for ClusterActor {
             .on::<gantry_model::messages::QueryAccounts>()
             .on::<gantry_model::messages::AddSecondFactor>()
             .on::<gantry_model::messages::UseLoginCode>()
+            .on::<gantry_model::messages::QueryAcme>()
+            .on::<gantry_model::messages::QueryAcmeChallenges>()
+            .on::<gantry_model::messages::FetchAcmeKey>()
+            .on::<gantry_model::messages::ChangeAcme>()
             .on::<gantry_model::messages::QuerySubmission>()
             .on::<gantry_model::messages::QueryBackupResults>()
             .on::<gantry_model::messages::QueryRepositories>()

@@ -257,6 +257,7 @@ impl Handler<HostJob> for JobHost {
             data_keys: Arc::default(),
             surveys: Arc::default(),
             tasks: Arc::default(),
+            acme_challenges: Default::default(),
             controller_rechecks: Arc::default(),
             // Unused on a host: opcodes that need these requests run on the master.
             requests: SharedRequests::default(),

@@ -3,6 +3,7 @@
 //! Work that needs node reports or the job queue runs on a timer of the cluster actor instead,
 //! because that actor owns them.
 
+mod acme;
 pub(crate) mod archive;
 pub(crate) mod controllers;
 mod delivery;
@@ -51,6 +52,7 @@ pub(crate) fn start_all(
     term.start("incidents", incidents::IncidentReconciler::new);
     term.start("notifications", delivery::DeliveryReconciler::new);
     term.start("networks", networks::NetworksReconciler::new);
+    term.start("acme", acme::AcmeReconciler);
 }
 
 /// Waits until `what` matches the current configuration.

@@ -1,6 +1,7 @@
 //! The messages that a cluster's actors accept, and the paths of those actors.
 
 mod accounts;
+mod acme;
 mod actors;
 mod adoption;
 mod cluster;
@@ -30,6 +31,7 @@ pub use accounts::{
     AccountsOutcome, AddSecondFactor, ChangeAccounts, QueryAccounts, QueryProjectUsage,
     UseLoginCode,
 };
+pub use acme::{ChangeAcme, FetchAcmeKey, QueryAcme, QueryAcmeChallenges};
 pub use actors::{
     ACTOR_ROWS_MAX, ActorList, ActorRow, ActorState, ActorTree, QueryActorTree, QueryActors,
     StallRow, TaskRow, TurnAge, Urgency, inspector_path,
@@ -178,6 +180,7 @@ pub(crate) use messages;
 pub fn formats() -> Vec<crate::formats::Format> {
     let modules = [
         accounts::formats,
+        acme::formats,
         actors::formats,
         adoption::formats,
         cluster::formats,

@@ -76,6 +76,7 @@ codes! {
     ClusterDanglingInst "ECLUSTERDANGLINGINST" Node Config;
     ClusterFileCheck "ECLUSTERFILECHECK" Cluster Config;
     ClusterCert "ECLUSTERCERT" Cluster Certificates;
+    ClusterAcme "ECLUSTERACME" Cluster Certificates;
     ClusterNotify "ECLUSTERNOTIFY" Cluster Config;
     ClusterClientCert "ECLUSTERCLIENTCERT" Cluster Nodes;
     NodeDrbd "ENODEDRBD" Node Nodes;

@@ -63,6 +63,11 @@ pub fn check_config(
         findings.add("", problem);
     }
     super::receivers::check(state, &mut findings);
+    if let Some(problem) =
+        state.acme.as_ref().and_then(|acme| super::acme::check(&acme.status, now))
+    {
+        findings.add("", problem);
+    }
     for instance in state
         .instances
         .values()

@@ -4,6 +4,7 @@
 //! share them and differ only in their [`Evidence`]. A check never reports a state that a running
 //! job has left half finished.
 
+mod acme;
 mod addresses;
 mod assessment;
 mod config;

@@ -18,7 +18,8 @@ use crate::workflows::find_repair_problem;
 
 /// The errors of background tasks. They do not stop a rolling maintenance: they say nothing about
 /// whether a node can be spared, and the maintenance itself can make a backup fail.
-pub(crate) const TASK_CODES: [Code; 8] = [
+pub(crate) const TASK_CODES: [Code; 9] = [
+    Code::ClusterAcme,
     Code::InstanceBackup,
     Code::InstanceDrill,
     Code::InstanceSnapshot,

@@ -37,6 +37,12 @@ pub(crate) struct Args {
     /// Serve plain HTTP, for a proxy that provides TLS
     #[arg(long, env = "GANTRY_GATEWAY_NO_TLS")]
     no_tls: bool,
+    /// Answer the challenges of `gantry gateway enable-acme` here; a CA connects to port 80
+    #[arg(
+        long, value_name = "IP:PORT", value_parser = parse_socket_address,
+        env = "GANTRY_GATEWAY_ACME_LISTEN"
+    )]
+    acme_listen: Option<SocketAddr>,
     /// Addresses or subnets of the reverse proxies whose X-Forwarded-For header is trusted
     ///
     /// Login limits and the audit log then use the address of the client. Each of these proxies
@@ -135,7 +141,10 @@ fn parse_proxy(text: &str) -> Result<IpNet, &'static str> {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { listen: ListenAddress(listen), mond, confd, luxi, ssconf, .. } = args;
-    if listen.or(mond).or(confd).is_none() && luxi.is_none() && ssconf.is_none() {
+    if listen.or(args.acme_listen).or(mond).or(confd).is_none()
+        && luxi.is_none()
+        && ssconf.is_none()
+    {
         let text = "--listen none leaves nothing to serve; add --mond, --confd, --luxi or --ssconf";
         return Err(CommandError::argument(text));
     }
@@ -152,6 +161,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         directory: args.directory.directory,
         listen,
         uses_tls: !args.no_tls,
+        acme_listen: args.acme_listen,
         trusted_proxies: args.trusted_proxies,
         allows_anonymous: args.allow_anonymous,
         oidc,

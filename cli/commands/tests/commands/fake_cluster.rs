@@ -15,13 +15,14 @@ use gantry_model::jobs::plan::{
 };
 use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
 use gantry_model::messages::{
-    ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeAccounts, ChangeJobPriority,
-    ChangeQueue, ConsoleChunk, ExportState, Fields, FoundTag, GetInstances, JobChange, Login,
-    MasterFailover, PauseWatcher, PlanJob, PriorityOutcome, PutFile, QueryAccounts, QueryActorTree,
-    QueryCertificates, QueryCluster, QueryEvents, QueryFields, QueryFlight, QueryHealth,
-    QueryHistory, QueryJobEnds, QueryJobs, QueryLinks, QueryLogin, QueryNotifications,
-    QueryProjectUsage, QueryTable, ReadConsole, RunShell, SearchTags, SubmitJobs, TestReceiver,
-    TokenIssue, TokenIssued, WaitJob, WaitReason, WriteConsole, local_path, workflows_path,
+    ArchiveJobs, AutoArchiveJobs, AutoArchiveResult, CancelJob, ChangeAccounts, ChangeAcme,
+    ChangeJobPriority, ChangeQueue, ConsoleChunk, ExportState, Fields, FoundTag, GetInstances,
+    JobChange, Login, MasterFailover, PauseWatcher, PlanJob, PriorityOutcome, PutFile,
+    QueryAccounts, QueryAcme, QueryActorTree, QueryCertificates, QueryCluster, QueryEvents,
+    QueryFields, QueryFlight, QueryHealth, QueryHistory, QueryJobEnds, QueryJobs, QueryLinks,
+    QueryLogin, QueryNotifications, QueryProjectUsage, QueryTable, ReadConsole, RunShell,
+    SearchTags, SubmitJobs, TestReceiver, TokenIssue, TokenIssued, WaitJob, WaitReason,
+    WriteConsole, local_path, workflows_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{JobStatus, NewJob, OpCode, OpRequest};
@@ -424,6 +425,8 @@ impl FakeCluster {
                 reply::<ChangeAccounts>(&Ok(gantry_model::messages::AccountsOutcome::Changed))
             }
             QueryAccounts::WIRE_NAME => reply::<QueryAccounts>(&Ok(Some(Default::default()))),
+            ChangeAcme::WIRE_NAME => reply::<ChangeAcme>(&Ok(())),
+            QueryAcme::WIRE_NAME => reply::<QueryAcme>(&Ok(Some(acme_status()))),
             QueryProjectUsage::WIRE_NAME => reply::<QueryProjectUsage>(&Ok(Default::default())),
             ChangeQueue::WIRE_NAME => reply::<ChangeQueue>(&Ok(())),
             MasterFailover::WIRE_NAME => reply::<MasterFailover>(&Ok(())),
@@ -677,4 +680,15 @@ fn job_record(id: JobId, input: &OpRequest) -> JobRecord {
         kill: false,
         acknowledged: true,
     }
+}
+
+/// A certificate for 90 days.
+fn acme_status() -> gantry_model::acme::AcmeStatus {
+    let status = serde_json::json!({
+        "revision": 1,
+        "settings": { "domains": ["gantry.example.org"], "directory": "https://ca.example/acme" },
+        "certificate": { "chain": "", "usable_from": 0, "expires": 90 * 86_400_000_000_u64 },
+        "is_order_requested": false,
+    });
+    serde_json::from_value(status).expect("a status")
 }

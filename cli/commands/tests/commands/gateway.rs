@@ -15,6 +15,8 @@ async fn output_matches_snapshot() {
         "gantry gateway run --listen none",
         "gantry gateway run --listen 5080",
         "gantry gateway run --oidc-issuer https://login.example",
+        "gantry gateway show-acme",
+        "gantry gateway show-acme --json",
         "mon-collector lv",
         "mon-collector none",
         "confd-client -r 1",

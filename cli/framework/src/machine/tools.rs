@@ -39,6 +39,7 @@ pub struct GatewayArgs {
     pub directory: PathBuf,
     pub listen: Option<SocketAddr>,
     pub uses_tls: bool,
+    pub acme_listen: Option<SocketAddr>,
     pub trusted_proxies: Vec<ipnet::IpNet>,
     pub allows_anonymous: bool,
     pub oidc: Option<OidcArgs>,

@@ -126,6 +126,7 @@ impl ClusterState {
             ConfigDelta::Account(_) | ConfigDelta::SecondFactor(_) => {
                 forbid("users, tokens or projects in its configuration")
             }
+            ConfigDelta::Acme(_) => forbid("a certificate from ACME"),
             ConfigDelta::Image(_) => forbid("stored images"),
             ConfigDelta::RuleSet { .. } => forbid("firewall rules"),
             ConfigDelta::ClusterSet { cluster, .. } => {

@@ -96,6 +96,7 @@ impl ClusterState {
             ConfigDelta::Notification(change) => self.change_notifications(change, at),
             ConfigDelta::Account(change) => self.change_accounts(change, at),
             ConfigDelta::SecondFactor(change) => self.change_second_factor(change, at),
+            ConfigDelta::Acme(change) => self.change_acme(change, at),
             ConfigDelta::Image(change) => self.change_images(change),
             ConfigDelta::RuleSet { name, rules } => self.set_rule_set(name, rules.as_deref()),
             ConfigDelta::Repository(change) => self.change_repositories(change),
