@@ -13,6 +13,7 @@ mod history;
 mod jobs;
 mod level;
 mod replicas;
+mod second_factors;
 mod secrets;
 mod tags;
 mod tasks;
