@@ -6,6 +6,7 @@ mod replica_model;
 pub(crate) mod sample;
 mod writers;
 
+mod acme;
 mod config;
 mod difference;
 mod find;
