@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gantry_host::{Command, SandboxedChild};
 
-/// How long a program may produce no output. A lower value fails on busy disks; a higher one detects
-/// hangs later.
+/// How long a program may produce no output. A lower value fails on busy disks; a higher one
+/// detects hangs later.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const GZIP: &str = "/usr/bin/gzip";

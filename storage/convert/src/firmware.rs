@@ -85,7 +85,7 @@ fn adapt_variables(bytes: &[u8]) -> Result<Vec<u8>, ContentError> {
     volume.ok_or(ContentError::Truncated)
 }
 
-/// Variables have the same format in both builds. The firmware sets up the erased areas behind them.
+/// Variables have the same format in both builds. The firmware sets up the erased rest.
 fn enlarge(small: &[u8]) -> Vec<u8> {
     let mut volume = small.to_vec();
     volume.resize(VOLUME_BYTES, ERASED);

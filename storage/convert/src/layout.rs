@@ -62,8 +62,8 @@ impl Layout {
         self.disks.iter().all(|disk| disk.device.port != Some(port))
     }
 
-    /// Moves to SATA the disks without a port, and the first one if the firmware could not boot from
-    /// it. Of the SCSI controllers, Debian's OVMF has a driver only for virtio.
+    /// Moves to SATA the disks without a port, and the first one if the firmware could not boot
+    /// from it. Of the SCSI controllers, Debian's OVMF has a driver only for virtio.
     fn move_to_sata(&mut self, report: &mut Settings) {
         let controller = self.scsi_controller;
         let lacks_driver = self.has_uefi && controller != ScsiController::VirtioScsiPci;

@@ -1,8 +1,9 @@
 //! Converts the machines of other programs to exports, and exports to OVF packages.
 //!
 //! Each reader (`proxmox`, `vmware`, `libvirt`, `descriptor`) produces the same description of a
-//! machine, with a [`Setting`] for what it has kept, changed or lost. [`Import`] copies a [`Source`]
-//! into an export, from which the cluster creates the instance. [`run`] is Ganeti's `ovfconverter`.
+//! machine, with a [`Setting`] for what it has kept, changed or lost. [`Import`] copies a
+//! [`Source`] into an export, from which the cluster creates the instance. [`run`] is Ganeti's
+//! `ovfconverter`.
 //!
 //! Files are untrusted: they can only name regular files beside themselves, and their images are
 //! read by confined programs ([`gantry_storage::ImageFile`]).

@@ -211,8 +211,8 @@ impl Import {
         Ok(Preview(staging))
     }
 
-    /// Copies the disks, or the rest of them, and completes the export. Returns the disks with their
-    /// real sizes. Dropping the future stops the copy at its next write.
+    /// Copies the disks, or the rest of them, and completes the export. Returns the disks with
+    /// their real sizes. Dropping the future stops the copy at its next write.
     ///
     /// # Errors
     /// After a failure of the connection or of this machine's storage, the export stays, and the

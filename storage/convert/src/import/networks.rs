@@ -40,8 +40,8 @@ impl Connection {
     }
 }
 
-/// Applies the mappings, and reports where each interface ends up. A name such as `vmbr0.20` selects
-/// one VLAN of a bridge, and replaces that VLAN too.
+/// Applies the mappings, and reports where each interface ends up. A name such as `vmbr0.20`
+/// selects one VLAN of a bridge, and replaces that VLAN too.
 pub(super) fn connect(
     mappings: &[(String, Connection)],
     machine: &mut Machine,

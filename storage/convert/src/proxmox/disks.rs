@@ -365,8 +365,8 @@ pub(super) fn read_firmware(
         {
             if kind == FirmwareDisk::Tpm {
                 machine.set_kvm("tpm", "True");
-                let detail = "it keeps its keys but measures other firmware, so encrypted disks may \
-                              need their recovery keys";
+                let detail = "it keeps its keys but measures other firmware, so encrypted disks \
+                              may need their recovery keys";
                 machine.report.change(&key, detail);
             } else {
                 machine.report.keep(&key, format!("boot entries and keys from {}", volume.id));

@@ -112,7 +112,7 @@ fn check_importable(config: &mut Config) -> Result<(), ProxmoxError> {
     }
 }
 
-/// Reads a copy of a configuration, whose disks are files beside it with the names of their volumes.
+/// Reads a copy of a configuration, whose disks are files beside it, named after their volumes.
 pub(crate) fn read_copy(dir: &Path, file: &str, text: &str) -> Result<Machine, ConvertError> {
     let reject = |problem| ConvertError::invalid(file, problem);
     let Guest { mut machine, volumes } = read(text, &Origin::default()).map_err(reject)?;

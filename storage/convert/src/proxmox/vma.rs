@@ -151,7 +151,7 @@ impl<R: Read> Archive<R> {
         Ok(Self { reader, uuid: header[UUID].to_vec(), files, devices, position: size as u64 })
     }
 
-    /// Reads the data of the next extent into `data`. Returns `None` at the end of a complete archive.
+    /// Reads the next extent into `data`. Returns `None` at the end of a complete archive.
     pub(super) fn next_extent(&mut self, data: &mut Vec<u8>) -> Result<Option<Vec<Run>>, VmaError> {
         let mut header = Vec::with_capacity(EXTENT_HEADER_BYTES);
         read_up_to(&mut self.reader, EXTENT_HEADER_BYTES, &mut header)?;

@@ -1,4 +1,4 @@
-//! The disks and interfaces of a VMware machine, on the emulated devices that are closest to its own.
+//! The disks and interfaces of a VMware machine, on the emulated devices closest to its own.
 
 use std::path::Path;
 

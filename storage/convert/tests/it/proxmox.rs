@@ -154,7 +154,8 @@ fn a_volume_that_is_overwritten_after_the_plan_is_refused_even_with_its_old_time
     // The clock of file times is coarse, so this waits for its next tick.
     fixture.run_shell(
         "cp -p vm-100-disk-0 copy; before=$(stat -c %z vm-100-disk-0)
-         while [ \"$(stat -c %z vm-100-disk-0)\" = \"$before\" ]; do cp -p copy vm-100-disk-0; done",
+         while [ \"$(stat -c %z vm-100-disk-0)\" = \"$before\" ]
+         do cp -p copy vm-100-disk-0; done",
     );
     assert!(fixture.copy(import).unwrap_err().to_string().contains("has changed"));
 }
