@@ -12,10 +12,7 @@ use crate::app::{allow_hyphen_values, build_command};
 const OVERVIEW: &[(&str, &[&str])] = &[
     ("Get started", &["launch", "ssh", "import", "status", "doctor"]),
     ("Guests", &["instance", "snapshot", "backup", "image", "network", "firewall", "bin"]),
-    (
-        "Cluster",
-        &["cluster", "node", "storage", "repository", "job", "history", "undo", "apply", "export"],
-    ),
+    ("Cluster", &["cluster", "node", "storage", "repository", "job", "history", "undo", "apply"]),
     ("Access", &["user", "project", "token"]),
 ];
 

@@ -30,8 +30,8 @@ fn no_command_of_ganetis_dialect_is_lost() {
     let n_leaves = |root: &clap::Command| {
         all_commands(root).iter().filter(|(_, command)| !command.has_subcommands()).count()
     };
-    // `status`, `cluster balance`, `storage attach`, and `show` for seven nouns.
-    assert_eq!(n_leaves(&build_gantry_command()), n_leaves(&build_command(Program::Gantry)) + 16);
+    // Such as `status`, `import`, `cluster balance`, `storage attach`, and `show` for seven nouns.
+    assert_eq!(n_leaves(&build_gantry_command()), n_leaves(&build_command(Program::Gantry)) + 17);
 }
 
 #[test]
