@@ -106,9 +106,13 @@ pub fn build_gantry_command() -> Command {
         COMMON_VERBS.iter().position(|common| Some(common) == verb).unwrap_or(COMMON_VERBS.len())
     });
     let listed = OVERVIEW.iter().flat_map(|(_, nouns)| nouns.iter().copied());
-    let mut nouns: Vec<&str> = listed.clone().collect();
+    let mut nouns: Vec<&str> = listed.collect();
     let shared_nouns = definitions.shared.get_subcommands().map(Command::get_name);
-    nouns.extend(shared_nouns.filter(|noun| listed.clone().all(|other| other != *noun)));
+    for noun in shared_nouns.chain(leaves.iter().map(|leaf| leaf.path[0])) {
+        if !nouns.contains(&noun) {
+            nouns.push(noun);
+        }
+    }
 
     let about = definitions.shared.get_about().cloned().unwrap_or_default();
     let is_usual = |arg: &Arg| matches!(arg.get_long(), Some("json" | YES));
