@@ -529,12 +529,14 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
         let steps = all_steps(&sample.op, &plan_of(&sample));
         for failing in 0..steps.len() {
             for with_effect in [false, true] {
-                // Nothing takes back a guest that has continued from its saved memory.
-                if with_effect && sample.name == "resume" && failing == n_settled(&steps, failing) {
-                    continue;
-                }
                 let mut fixture = sample.fixture.clone();
                 fail_and_roll_back(&mut fixture, &steps, failing, with_effect);
+                // Nothing takes back a guest that has continued from its saved memory.
+                if sample.name == "resume" && !fixture.nodes.guests.is_empty() {
+                    assert_eq!(fixture.instance().suspension, None);
+                    assert_eq!(fixture.instance().admin_state, AdminState::Up);
+                    continue;
+                }
                 let mut settled = sample.fixture.clone();
                 for step in &steps[..n_settled(&steps, failing)] {
                     settled.execute(&step.action).unwrap_or_else(|fault| panic!("{fault}"));

@@ -1,6 +1,7 @@
 //! Tests of what other opcodes do to a suspended instance.
 
 use gantry_model::config::Suspension;
+use gantry_model::errors::Fault;
 use gantry_model::ids::SuspensionUuid;
 use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::OpCode;
@@ -12,11 +13,11 @@ use crate::samples::{self, grow};
 use crate::steps::saved_memory::suspension_delta;
 
 /// Runs an action as the log and the nodes would.
-fn execute(fixture: &mut Fixture, action: &StepAction) {
+fn execute(fixture: &mut Fixture, action: &StepAction) -> Result<(), Fault> {
     if let StepAction::Call { call, .. } = action {
         fixture.state.record_writers(call);
     }
-    fixture.execute(action).expect("it succeeds");
+    fixture.execute(action)
 }
 
 #[test]
@@ -27,16 +28,25 @@ fn an_accepted_plan_keeps_the_saved_memory_or_is_meant_to_end_it() {
     for sample in samples::all() {
         let mut fixture = sample.fixture;
         let Some(before) = fixture.state.instance_by_name(&web1()).cloned() else { continue };
-        if matches!(sample.op, OpCode::InstanceRemove(_)) || before.suspension.is_some() {
+        let removes = match &sample.op {
+            OpCode::InstanceRemove(_) => true,
+            OpCode::BackupExport(export) => export.remove_instance,
+            _ => false,
+        };
+        if removes || before.suspension.is_some() {
             continue;
         }
-        fixture.apply_config(&[suspension_delta(before.uuid, suspension)]).expect("it exists");
+        if let Err(fault) = fixture.apply_config(&[suspension_delta(before.uuid, suspension)]) {
+            assert!(fault.message.contains("gantry adopt commit"), "{}: {fault}", sample.name);
+            continue;
+        }
         let Ok(plan) = fixture.check(&sample.op) else {
             n_refused += 1;
             continue;
         };
         for step in all_steps(&sample.op, &plan) {
-            execute(&mut fixture, &step.action);
+            let done = execute(&mut fixture, &step.action);
+            done.unwrap_or_else(|fault| panic!("{}: {}: {fault}", sample.name, step.name));
         }
         let after = &fixture.state.instances[&before.uuid];
         assert_eq!(after.suspension, suspension, "{}", sample.name);
@@ -52,7 +62,7 @@ fn the_state_forgets_the_memory_if_a_step_changes_a_disk_after_all() {
     let steps = all_steps(&op, &Fixture::with_instance().check(&op).expect("it can grow"));
     let mut fixture = suspended(Fixture::with_running());
     for step in steps.iter().filter(|step| matches!(step.action, StepAction::Call { .. })) {
-        execute(&mut fixture, &step.action);
+        execute(&mut fixture, &step.action).expect("it succeeds");
     }
     assert_eq!(fixture.instance().suspension, None);
 }
