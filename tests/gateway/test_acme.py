@@ -165,12 +165,15 @@ class Acme(ClusterTestCase):
         self.assertEqual(ca.served_by(restarted), first)
 
     def test_a_failing_renewal_is_a_warning_then_an_error_and_is_retried(self):
-        ca = Pebble(self, 40)
-        self.enable(ca)
-        first = self.await_certificate(ca)
+        old_ca = Pebble(self, 40)
+        self.enable(old_ca)
+        first = self.await_certificate(old_ca)
+        # Even with PEBBLE_AUTHZREUSE=0, one order in a hundred skips the challenge of a name that Pebble has validated.
+        old_ca.stop()
+        ca = Pebble(self, 40, port=old_ca.port)
         ca.resolve_to("127.0.0.2")
         [finding] = wait_until("verify reports it", self.findings)
-        self.assertEqual((finding["severity"], ca.served_by(self.api)), ("warning", first))
+        self.assertEqual((finding["severity"], old_ca.served_by(self.api)), ("warning", first))
         self.assertIn(f"could not validate {NAME}", finding["text"])
         wait_until("it is an error", lambda: self.findings()[0]["severity"] == "error")
         ca.resolve_to("127.0.0.1")
