@@ -140,7 +140,7 @@ fn read_scsi_controller(devices: Element<'_>, machine: &mut Machine) -> ScsiCont
 fn find_port(disk: Element<'_>, layout: &Layout) -> Option<DiskPort> {
     let [controller, channel, target, unit] = ["controller", "bus", "target", "unit"]
         .map(|part| number(disk.child("address"), part).unwrap_or(0));
-    // The first SATA controller of q35 is that of its chipset.
+    // On q35, the first SATA controller is part of the chipset.
     let added_sata = u8::from(layout.is_q35);
     let port = match (bus(disk), controller) {
         ("virtio", _) => return Some(DiskPort::Virtio),

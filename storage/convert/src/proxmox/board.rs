@@ -15,8 +15,8 @@ const FOURTH_BRIDGE_SINCE: Version = (11, 1);
 /// Linux guests on q35 that are older keep the hotplug, and so the interface names, of their time.
 const ACPI_HOTPLUG_SINCE: Version = (6, 1);
 
-/// Windows without a machine version keeps that of its creation, or else the last one before a
-/// change of ACPI that made it lose its network settings.
+/// From this version on, a Windows guest without a machine version keeps the one it was created
+/// with. Older guests stay at 5.1, because a later change of ACPI resets their network settings.
 const WINDOWS_CREATION_SINCE: Version = (9, 1);
 const OLD_WINDOWS_VERSION: Version = (5, 1);
 

@@ -9,7 +9,7 @@ use super::board::Chipset;
 use super::config::{Config, Properties, decode};
 use super::{Origin, ProxmoxError, Version, invalid};
 use crate::firmware;
-use crate::layout::{Layout, LayoutDisk};
+use crate::layout::{Layout, LayoutDisk, SATA_PORTS};
 use crate::machine::{Disk, Machine};
 use crate::settings::Settings;
 
@@ -32,7 +32,7 @@ const BUSES: [(Bus, &str, u8); 4] = [
     (Bus::Ide, "ide", 4),
     (Bus::Scsi, "scsi", 31),
     (Bus::Virtio, "virtio", 16),
-    (Bus::Sata, "sata", 6),
+    (Bus::Sata, "sata", SATA_PORTS),
 ];
 
 /// Where Proxmox keeps the content of a disk.

@@ -19,7 +19,7 @@ use crate::{disks, files};
 const SECTOR_BYTES: u64 = 512;
 const SPARSE_MAGIC: &str = "KDMV";
 
-/// How much of a file is searched for the descriptor. That of the largest disk has 1,000 extents.
+/// How much of a file is searched for the descriptor, which lists up to 1,000 extents.
 const DESCRIPTOR_BYTES_MAX: u64 = 1 << 20;
 
 /// The largest disk that VMware creates is 62 TiB. The limit keeps all sums of offsets in range.
