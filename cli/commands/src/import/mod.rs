@@ -27,13 +27,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
     let planned = plan(ctx, &args, &import, &create).await.map_err(report::add_advice);
     if args.plan {
-        return report::extend_document(ctx, &settings, planned);
+        report::extend_document(ctx, &settings);
+        return planned;
     }
     planned?;
-    let n_lost = settings.iter().filter(|setting| setting.outcome == Outcome::Lost).count();
-    let question = match n_lost {
-        0 => format!("Import {}?", import.name()),
-        _ => format!("Import {} without what is listed as lost?", import.name()),
+    let question = if settings.iter().any(|setting| setting.outcome == Outcome::Lost) {
+        format!("Import {} without what is listed as lost?", import.name())
+    } else {
+        format!("Import {}?", import.name())
     };
     if !confirm(ctx, &question, "Copy the disks, and create the instance").await? {
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
@@ -44,7 +45,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "the same command continues the import, and `gantry backup delete-export {export}` \
          removes what it has copied"
     );
-    let dir = export_dir(&ctx.state_dir()).join(export.as_str());
+    let dir = import.export_dir();
     let advise = |error: CommandError| if dir.exists() { error.hint(&advice) } else { error };
     let disks = copy(ctx, import).await?.map_err(|error| advise(convert_error(error)))?;
     let name = create.instance_name.clone();
@@ -59,7 +60,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut ops = vec![ctx.request(create, &options), ctx.request(remove, &options)];
     ops.extend(args.start.then(|| ctx.request(InstanceStartup::new(name.clone()), &options)));
     let created = run_job(ctx, ops, SubmitArgs::default()).await;
-    report::extend_document(ctx, &settings, created.map(drop).map_err(advise))?;
+    report::extend_document(ctx, &settings);
+    created.map_err(advise)?;
     print_next_steps(ctx, &args, name.as_str())
 }
 

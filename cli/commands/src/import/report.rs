@@ -69,15 +69,10 @@ pub(super) fn add_advice(error: CommandError) -> CommandError {
     }
 }
 
-/// Adds the settings to what `--json` prints, and passes `outcome` on.
-pub(super) fn extend_document(
-    ctx: &mut Context<'_>,
-    settings: &[Setting],
-    outcome: Result<(), CommandError>,
-) -> Result<(), CommandError> {
+/// Adds the settings to what `--json` prints.
+pub(super) fn extend_document(ctx: &mut Context<'_>, settings: &[Setting]) {
     if let Some(mut document) = ctx.take_document() {
         document["settings"] = json!(settings);
         ctx.set_document(document);
     }
-    outcome
 }

@@ -172,6 +172,12 @@ impl Import {
         &self.export_name
     }
 
+    /// The directory of that export. It exists once a copy has begun.
+    #[must_use]
+    pub fn export_dir(&self) -> PathBuf {
+        self.exports.join(self.export_name.as_str())
+    }
+
     /// Whether the source says what the guest recognizes its machine by.
     #[must_use]
     pub fn has_identity(&self) -> bool {
@@ -221,7 +227,7 @@ impl Import {
         mut self,
         mut report: impl FnMut(Event),
     ) -> Result<Vec<SourceDisk>, ConvertError> {
-        let dir = self.exports.join(self.export_name.as_str());
+        let dir = self.export_dir();
         let failed = |reason: String| ConvertError::io("fill", &dir)(std::io::Error::other(reason));
         let (sender, mut events) = tokio::sync::mpsc::channel(16);
         let work = move || {
@@ -251,7 +257,7 @@ impl Import {
     }
 
     fn fill_export(&mut self, report: EventCallback<'_>) -> Result<(), ConvertError> {
-        let dir = self.exports.join(self.export_name.as_str());
+        let dir = self.export_dir();
         let may_continue = self.source.may_continue(&self.machine);
         // The operator may have taken hours to confirm.
         self.check_unchanged()?;
