@@ -99,6 +99,8 @@ pub fn small_guest(number: u32, hvparams: HvParams) -> GuestSpec {
         cpu_level: 0,
         cloud_init: None,
         host_key_seed: Default::default(),
+        pci_devices: Vec::new(),
+        pci_pools: Default::default(),
         metadata: None,
     }
 }

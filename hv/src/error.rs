@@ -46,6 +46,15 @@ pub enum HvError {
         /// The accepted values, or the setting that the value conflicts with.
         reason: String,
     },
+    /// Every device that the pool has on this node is taken or unusable.
+    #[error("pool {pool} has no device for the guest: {reasons}")]
+    NoPciDevice { pool: gantry_model::names::PciPoolName, reasons: String },
+    /// The kernel cannot give devices to guests.
+    #[error("could not load the module vfio-pci; see `gantry doctor`")]
+    NoVfio {
+        #[source]
+        source: Box<CommandError>,
+    },
     /// The hypervisor lacks an optional capability.
     #[error("{kind} cannot {what}")]
     Unsupported {
@@ -337,6 +346,7 @@ impl HvError {
             | Self::StartedWithout { .. }
             | Self::NotResized { .. }
             | Self::NoConsole { .. } => FaultCode::WrongState,
+            Self::NoPciDevice { .. } => FaultCode::InsufficientResources,
             Self::StaleEpoch { .. } => FaultCode::StaleToken,
             Self::MayHaveRun { .. } | Self::TakenOver { .. } | Self::MayHaveSwitched { .. } => {
                 FaultCode::OutcomeUnknown
@@ -345,6 +355,7 @@ impl HvError {
             | Self::NoProvider { .. }
             | Self::ProgramMissing { .. }
             | Self::ProgramBroken { .. }
+            | Self::NoVfio { .. }
             | Self::SocketPathTooLong { .. }
             | Self::Unrecorded { .. }
             | Self::StartFailed { .. }

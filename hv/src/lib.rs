@@ -6,6 +6,7 @@
 //!   one hypervisor of each kind;
 //! - backends for QEMU ([`kvm`]), Xen ([`xen`]) and containers ([`container`]), and a [`fake`] one;
 //! - the [`network`] backends, which connect the NICs of guests;
+//! - a node's [`pci`] devices, which guests can have for themselves;
 //! - a node's [`Resources`] for guests, and serial consoles ([`ConsoleHub`]);
 //! - the tests that every hypervisor must pass (`conformance`, with the feature `testing`), and the
 //!   guest that they boot ([`test_guest`]).
@@ -29,6 +30,7 @@ pub mod kvm;
 mod managed;
 pub mod network;
 mod password;
+pub mod pci;
 mod registry;
 mod resources;
 mod shutdown_timeout;

@@ -49,7 +49,7 @@ class OpenApi(ClusterTestCase):
             "group_name": "default", "network_name": "lan", "rule_set_name": "open", "image_name": "base", "receiver_name": "chat",
             "repository_name": "vault", "backup_id": api.column("/3/instances/web/backups", "id")[0], "job_id": job["id"],
             "workflow_id": workflow, "project_name": "shop", "user_name": "ann", "token_id": api.column("/3/tokens", "id")[0],
-            "protocol": "tcp", "port": "8080",
+            "protocol": "tcp", "port": "8080", "pool_name": "gpu",
         }
 
     def generate(self, *args, **options):
@@ -69,8 +69,8 @@ class OpenApi(ClusterTestCase):
         paths = self.document["paths"]
         readable = [path for path, methods in paths.items() if "get" in methods and "304" in methods["get"]["responses"]]
         self.assertGreater(len(readable), 30)
-        # These need local disks and a private network. `test_resources` reads them.
-        for path in (path for path in readable if not path.endswith(("/replica", "/{port}"))):
+        # These need local disks, a private network and an IOMMU. `test_resources` and the lab read them.
+        for path in (path for path in readable if not path.endswith(("/replica", "/{port}", "/{pool_name}"))):
             with self.subTest(path):
                 check(self.api.get(path.format(**self.names), user="robot" if "/session/" in path else "admin"), paths[path]["get"])
         for verb in ["stop", "migrate"]:

@@ -14,7 +14,9 @@ DERIVED = {"modified", "used_cpus", "used_memory_mib", "free_memory_mib", "free_
            "as_of", "is_current", "queued", "failure", "next_run"}
 # A client does not configure these: it can only end or delete them.
 OTHERS = {"/3/session", "/3/session/password", "/3/jobs/{job_id}", "/3/bin/{entry_uuid}", "/3/instances/{instance_name}/old-disks",
-          "/3/session/second-factor", "/3/users/{user_name}/second-factor"}
+          "/3/session/second-factor", "/3/users/{user_name}/second-factor",
+          # The nodes of these tests have no IOMMU; the lab creates a pool through the API.
+          "/3/pci-pools/{pool_name}"}
 NAME = "/3/instances/{instance_name}"
 
 

@@ -110,6 +110,8 @@ pub enum ConfigDelta {
     Image(crate::config::images::ImageChange),
     /// A firewall rule set is added or replaced, or removed if there are no rules.
     RuleSet { name: crate::names::RuleSetName, rules: Option<Vec<crate::config::firewall::Rule>> },
+    /// A pool of PCI devices is added, replaced or removed.
+    PciPool { name: crate::names::PciPoolName, pool: Option<crate::config::pci::PciPool> },
     /// An opcode submits jobs. They inherit its priority, comment and reason, and their IDs are
     /// added to its result under the key `jobs`.
     JobsSubmit(Vec<NewJob>),

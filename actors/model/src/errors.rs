@@ -157,6 +157,8 @@ pub struct Fault {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum FaultDetail {
+    /// A node has too few free PCI devices for a guest.
+    NoPciDevice,
     /// A query's filter names this field, which does not exist.
     UnknownFilterField(String),
     /// A query's filter applies an operator to a field of the wrong type.

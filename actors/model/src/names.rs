@@ -155,6 +155,8 @@ names! {
     RepositoryName = "repository name"
     /// Name of a set of firewall rules.
     RuleSetName = "rule set name"
+    /// Name of a pool of PCI devices.
+    PciPoolName = "pool name"
     /// Name of a receiver of notifications.
     ReceiverName = "receiver name"
     /// Name of a project.

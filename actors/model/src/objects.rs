@@ -9,8 +9,8 @@ use uuid::Uuid;
 use crate::accounts::UserName;
 use crate::ids::{InstanceUuid, Serial};
 use crate::names::{
-    GroupName, ImageName, InstanceName, NetworkName, NodeName, ProjectName, ReceiverName,
-    RepositoryName, RuleSetName,
+    GroupName, ImageName, InstanceName, NetworkName, NodeName, PciPoolName, ProjectName,
+    ReceiverName, RepositoryName, RuleSetName,
 };
 
 /// An object, by its full name. It is encoded as it is shown: `rule set web`.
@@ -21,6 +21,7 @@ pub enum ObjectRef {
     Group(GroupName),
     Network(NetworkName),
     RuleSet(RuleSetName),
+    PciPool(PciPoolName),
     Image(ImageName),
     Repository(RepositoryName),
     Receiver(ReceiverName),
@@ -49,6 +50,7 @@ impl ObjectRef {
             Self::Group(name) => ("group", name.as_str()),
             Self::Network(name) => ("network", name.as_str()),
             Self::RuleSet(name) => ("rule set", name.as_str()),
+            Self::PciPool(name) => ("pool", name.as_str()),
             Self::Image(name) => ("image", name.as_str()),
             Self::Repository(name) => ("repository", name.as_str()),
             Self::Receiver(name) => ("receiver", name.as_str()),
@@ -67,6 +69,7 @@ impl ObjectRef {
             "group" => Self::Group(name.parse().ok()?),
             "network" => Self::Network(name.parse().ok()?),
             "rule set" => Self::RuleSet(name.parse().ok()?),
+            "pool" => Self::PciPool(name.parse().ok()?),
             "image" => Self::Image(name.parse().ok()?),
             "repository" => Self::Repository(name.parse().ok()?),
             "receiver" => Self::Receiver(name.parse().ok()?),

@@ -28,6 +28,7 @@ mod network;
 mod node;
 mod notification;
 mod os;
+mod pci;
 mod planned;
 pub mod projection;
 mod projects;

@@ -9,6 +9,7 @@ pub(super) mod firewall;
 pub(super) mod images;
 pub(super) mod model;
 pub(super) mod notifications;
+pub(super) mod pci;
 pub(super) mod private_networks;
 mod recycle_bin;
 pub(crate) mod saved_memory;
@@ -475,6 +476,7 @@ fn build_all() -> Vec<Sample> {
         disks::all(),
         exports::all(),
         firewall::all(),
+        pci::all(),
         private_networks::all(),
         notifications::all(),
         images::all(),

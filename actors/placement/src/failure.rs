@@ -24,11 +24,13 @@ pub enum FailMode {
     Spindles,
     /// The request is invalid.
     Internal,
+    /// Too few free PCI devices. Not in Ganeti.
+    Devices,
 }
 
 impl FailMode {
-    /// Every reason, in Ganeti's order.
-    pub const ALL: [Self; 9] = [
+    /// Every reason, first Ganeti's in its order.
+    pub const ALL: [Self; 10] = [
         Self::Mem,
         Self::Disk,
         Self::Cpu,
@@ -38,7 +40,14 @@ impl FailMode {
         Self::DiskCount,
         Self::Spindles,
         Self::Internal,
+        Self::Devices,
     ];
+
+    /// Whether Ganeti's tools list this reason. Scripts expect exactly those.
+    #[must_use]
+    pub fn is_known_to_ganeti(self) -> bool {
+        self <= Self::Internal
+    }
 
     /// The reason in plain words.
     #[must_use]
@@ -59,6 +68,7 @@ impl FailMode {
             Self::DiskCount => "the instance policy does not allow this number of disks",
             Self::Spindles => "too few spindles",
             Self::Internal => "the request is not valid",
+            Self::Devices => "too few free PCI devices",
         }
     }
 }
@@ -75,6 +85,7 @@ impl fmt::Display for FailMode {
             Self::DiskCount => "FailDiskCount",
             Self::Spindles => "FailSpindles",
             Self::Internal => "FailInternal",
+            Self::Devices => "FailDevices",
         })
     }
 }

@@ -158,6 +158,7 @@ fn read_instance(
         status: instance.keyword("status", InstanceStatus::from_name)?,
         auto_balance: backend.flag("auto_balance")?,
         is_pinned: false,
+        constraints: Default::default(),
         primary: node(instance.text("pnode")?)?,
         secondary: instance.texts("snodes")?.first().map(|name| node(name)).transpose()?,
         template: instance.keyword("disk_template", DiskTemplate::from_name)?,

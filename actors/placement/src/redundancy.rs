@@ -11,6 +11,7 @@ use crate::allocate::AllocateOptions;
 use crate::cluster::{Change, Cluster, Layout, Move, Placement};
 use crate::description::Mirroring;
 use crate::evacuate::relocate;
+use crate::failure::FailMode;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 use crate::score::Balance;
 
@@ -35,7 +36,9 @@ pub(crate) struct RedundancyCheck<'a> {
     last_failing: Option<NodeIdx>,
 }
 
-/// Whether the other nodes in `scope` could take over the instances of `node`.
+/// Whether the other nodes in `scope` could take over the instances of `node`, apart from those
+/// that [`find_instances_without_spare_devices`] returns. One card without a spare would otherwise
+/// stop all allocations in its group.
 #[must_use]
 pub fn tolerates_failure(
     cluster: &Cluster,
@@ -46,7 +49,24 @@ pub fn tolerates_failure(
     let affected = AffectedInstances::new(cluster, layout, node);
     let Some(taken) = affected.fail_over(cluster, layout, node) else { return false };
     affected.fit_on_one_node(cluster, layout, scope, node, &taken)
-        || affected.place_one_by_one(cluster, layout, scope, node)
+        || affected.place_one_by_one(cluster, layout, scope, node, &mut Vec::new())
+}
+
+/// The running instances that could fail over from `node`, but would find no free PCI devices.
+#[must_use]
+pub fn find_instances_without_spare_devices(
+    cluster: &Cluster,
+    layout: &Layout,
+    scope: &[NodeIdx],
+    node: NodeIdx,
+) -> Vec<InstanceIdx> {
+    let mut left_behind = Vec::new();
+    if layout.primaries(node).any(|instance| cluster.demand(instance).needs_devices) {
+        let affected = AffectedInstances::new(cluster, layout, node);
+        affected.place_one_by_one(cluster, layout, scope, node, &mut left_behind);
+    }
+    left_behind.retain(|&instance| cluster.demand(instance).uses_memory);
+    left_behind
 }
 
 /// The groups that are not N+1 redundant. Each group is checked on its own.
@@ -182,6 +202,9 @@ impl AffectedInstances {
             return true;
         }
         let placed = || self.shared.iter().chain(&self.fixed);
+        if placed().any(|&instance| cluster.demand(instance).needs_devices) {
+            return false;
+        }
         let memory = |&instance: &InstanceIdx| match cluster.demand(instance) {
             demand if demand.uses_memory => demand.memory_mib,
             _ => 0,
@@ -207,18 +230,21 @@ impl AffectedInstances {
         })
     }
 
-    /// Whether greedy placement finds a node for every instance.
+    /// Whether greedy placement finds a node for every instance that it does not add to
+    /// `left_behind` for lack of devices.
     fn place_one_by_one(
         &self,
         cluster: &Cluster,
         layout: &Layout,
         scope: &[NodeIdx],
         node: NodeIdx,
+        left_behind: &mut Vec<InstanceIdx>,
     ) -> bool {
         let mut layout = layout.clone();
         for &instance in &self.mirrored {
             match layout.try_move(cluster, instance, Move::Failover, true) {
                 Ok(change) => layout.apply(cluster, &change),
+                Err(FailMode::Devices) => left_behind.push(instance),
                 Err(_) => return false,
             }
         }
@@ -227,7 +253,15 @@ impl AffectedInstances {
         let members: Vec<NodeIdx> = scope.iter().copied().filter(in_group).collect();
         let targets: Vec<NodeIdx> =
             members.iter().copied().filter(|&member| member != node).collect();
+        let lacks_devices = |layout: &Layout, instance| {
+            let lacks = |&node: &NodeIdx| layout.check_devices(cluster, instance, node).is_err();
+            cluster.demand(instance).needs_devices && targets.iter().all(lacks)
+        };
         for &instance in &self.shared {
+            if lacks_devices(&layout, instance) {
+                left_behind.push(instance);
+                continue;
+            }
             let result =
                 relocate(cluster, &layout, instance, &members, &targets, Move::FailoverToAny, true);
             match result {
@@ -236,6 +270,7 @@ impl AffectedInstances {
             }
         }
         let mut fixed = self.fixed.clone();
+        fixed.retain(|&instance| !lacks_devices(&layout, instance));
         fixed.sort_by_key(|&instance| std::cmp::Reverse(cluster.demand(instance).memory_mib));
         for instance in fixed {
             let Some((target, change)) = recreate(cluster, &layout, scope, instance, &targets)

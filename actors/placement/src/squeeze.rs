@@ -32,6 +32,7 @@ pub fn reserve_demand(spec: &Spec, factor: f64) -> Demand {
         status: InstanceStatus::Running,
         auto_balance: false,
         is_pinned: false,
+        constraints: Default::default(),
         primary: NodeIdx(0),
         secondary: None,
         template: DiskTemplate::Ext,

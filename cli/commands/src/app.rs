@@ -68,6 +68,9 @@ pub(crate) enum GantryCommand {
     /// Manage the firewall rule sets of interfaces and networks
     #[command(subcommand)]
     Firewall(crate::firewall::FirewallCommand),
+    /// Manage the pools of PCI devices that guests can have
+    #[command(subcommand)]
+    Pci(crate::pci::PciCommand),
     /// Manage instances
     #[command(subcommand)]
     Instance(InstanceCommand),
@@ -158,6 +161,7 @@ impl GantryCommand {
             Self::Group(command) => command.run(ctx).await,
             Self::Network(command) => command.run(ctx).await,
             Self::Firewall(command) => command.run(ctx).await,
+            Self::Pci(command) => command.run(ctx).await,
             Self::Filter(command) => command.run(ctx).await,
             Self::Backup(command) => command.run(ctx).await,
             Self::Repository(command) => command.run(ctx).await,
@@ -225,6 +229,7 @@ impl GantryCommand {
             Self::Group(_) => "group",
             Self::Network(_) => "network",
             Self::Firewall(_) => "firewall",
+            Self::Pci(_) => "pci",
             Self::Filter(_) => "filter",
             Self::Backup(_) => "backup",
             Self::Repository(_) => "repository",

@@ -36,6 +36,7 @@ mod node;
 mod notification;
 mod os;
 mod ovf;
+mod pci;
 mod project;
 mod recycle_bin;
 mod repository;

@@ -154,6 +154,7 @@ impl Size {
             status: InstanceStatus::Running,
             auto_balance: true,
             is_pinned: false,
+            constraints: Default::default(),
             primary: NodeIdx(0),
             secondary: None,
             template,

@@ -12,14 +12,16 @@ use gantry_framework::error::CommandError;
 use gantry_model::config::DiskTemplate;
 use gantry_model::messages::ClusterInfo;
 use gantry_model::query::{Cell, Resource, Table};
+use gantry_placement::description::Constraints;
 use gantry_placement::description::Description;
 use gantry_placement::rapi::{Documents, read};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::output::error;
 
-const NODE_FIELDS: [&str; 18] = [
+const NODE_FIELDS: [&str; 19] = [
     "name",
     "group.uuid",
     "offline",
@@ -38,11 +40,12 @@ const NODE_FIELDS: [&str; 18] = [
     "ndparams",
     "tags",
     "master",
+    "pci_devices",
 ];
 
 /// The instance fields to query. `oper_ram` is omitted, because a moved instance needs its maximum
 /// memory, not its current usage.
-const INSTANCE_FIELDS: [&str; 13] = [
+const INSTANCE_FIELDS: [&str; 14] = [
     "name",
     "disk_usage",
     "disk.sizes",
@@ -55,6 +58,7 @@ const INSTANCE_FIELDS: [&str; 13] = [
     "tags",
     "disk_template",
     "forthcoming",
+    "pci_demand",
     "uuid",
 ];
 
@@ -127,9 +131,11 @@ fn build_description(
     // A witness only holds a copy of the Raft log and never runs instances.
     nodes.retain(|node| node.get("witness") != Some(&json!(true)));
     let unresponsive: BTreeSet<String> = nodes.iter_mut().filter_map(complete_node).collect();
+    let devices: Vec<_> = nodes.iter().map(|node| read_field(node, "pci_devices")).collect();
     let mut instances = rows_to_objects(instances);
     let is_pinned: Vec<bool> =
         instances.iter().map(|instance| is_pinned(instance, &unresponsive)).collect();
+    let constraints: Vec<Constraints> = instances.iter().map(read_constraints).collect();
     instances.iter_mut().for_each(complete_instance);
     let hypervisor = info.cluster.enabled_hypervisors.first().map(ToString::to_string);
     let cluster = json!({
@@ -148,6 +154,12 @@ fn build_description(
     for (instance, is_pinned) in description.instances.iter_mut().zip(is_pinned) {
         instance.is_pinned = is_pinned;
     }
+    for (instance, constraints) in description.instances.iter_mut().zip(constraints) {
+        instance.constraints = constraints;
+    }
+    for (node, devices) in description.nodes.iter_mut().zip(devices) {
+        node.devices = devices;
+    }
     description.reconcile_totals();
     Ok(description)
 }
@@ -165,6 +177,15 @@ fn rows_to_objects(table: &Table) -> Vec<Map<String, Value>> {
         fields.collect()
     };
     table.rows.iter().map(object).collect()
+}
+
+/// Reads a field for which Ganeti's format has no place. A missing one is empty.
+fn read_field<T: DeserializeOwned + Default>(object: &Map<String, Value>, key: &str) -> T {
+    object.get(key).and_then(|value| T::deserialize(value).ok()).unwrap_or_default()
+}
+
+fn read_constraints(instance: &Map<String, Value>) -> Constraints {
+    Constraints { devices: read_field(instance, "pci_demand") }
 }
 
 fn is_null(object: &Map<String, Value>, key: &str) -> bool {

@@ -66,6 +66,8 @@ pub struct LaunchPlan<'a> {
     pub disks: &'a [DiskPath],
     /// The netdev backend of each NIC, in the order of `spec.nics`.
     pub netdevs: &'a [NetdevBackend],
+    /// The node's devices that the guest has claimed.
+    pub pci: &'a [crate::pci::PciAssignment],
     /// Where the VNC or SPICE server listens.
     pub display: &'a Display,
     /// The guest's run directory.
@@ -130,6 +132,9 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
     if shell_words::split(&params.kvm_extra).is_none() {
         let accepted = "written as in a shell, with all quotes closed and without comments";
         return Err(invalid("kvm_extra", &params.kvm_extra, accepted));
+    }
+    if !spec.pci_devices.is_empty() && !params.acpi {
+        return Err(invalid("acpi", false, "true, because the guest has PCI devices"));
     }
     devices::check(spec, params)?;
     netdev::check(&spec.nics, spec.disks.len(), params)?;
@@ -204,7 +209,8 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
     }
     // These may get the first free slots, so they must follow all devices with a stored address.
     command = cloud_init_seed::with_seed(with_spice_agent(command, plan), plan);
-    command.args(shell_words::split(&params.kvm_extra).unwrap_or_default())
+    command = command.args(shell_words::split(&params.kvm_extra).unwrap_or_default());
+    pci::with_host_devices(command, plan)
 }
 
 pub(super) fn machine_option(params: &KvmParams) -> String {
@@ -255,7 +261,8 @@ pub(crate) mod host_paths;
 pub(crate) mod machine;
 pub(crate) mod memory;
 pub(crate) mod netdev;
+mod pci;
 pub(crate) mod shell_words;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod tpm;

@@ -109,6 +109,8 @@ pub struct KvmHypervisor {
     slots: Mutex<BTreeMap<InstanceUuid, Slot>>,
     /// User ids reserved for guests that are still starting.
     pub(super) reserved_uids: ReservedUids,
+    /// Held while PCI devices are claimed or released.
+    pub(super) pci_lock: Arc<AsyncMutex<()>>,
     /// Probe results by program, with its mtime: an upgrade may replace QEMU while the daemon runs.
     probed: AsyncMutex<BTreeMap<PathBuf, (Option<SystemTime>, ProbeResult)>>,
     /// The cached version of the first allowed program.
@@ -136,6 +138,7 @@ impl KvmHypervisor {
             events,
             slots,
             reserved_uids,
+            pci_lock: Arc::default(),
             probed,
             version,
             checked_machines,
@@ -247,6 +250,9 @@ impl KvmHypervisor {
                 }
                 if let Err(error) = self.nic_setup().remove_taps(&record.spec.nics).await {
                     tracing::warn!(instance = %name, %error, "could not remove a tap interface");
+                }
+                if let Err(error) = self.release_devices(dir, &record).await {
+                    tracing::warn!(instance = %name, %error, "could not release a PCI device");
                 }
                 tracing::info!(instance = %name, "a guest stopped while the daemon was down");
                 self.send_event(event);

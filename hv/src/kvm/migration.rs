@@ -162,6 +162,10 @@ impl KvmHypervisor {
         routes: Routes,
         n_channels: u8,
     ) -> Result<Endpoint, HvError> {
+        if spec.has_host_devices() {
+            let what = "continue a guest that has PCI devices";
+            return Err(HvError::Unsupported { kind: spec.hvparams.kind(), what });
+        }
         let prepared = self.prepare(spec, disks).await?;
         let dir = self.run_dir(spec.instance);
         let instance = spec.instance;

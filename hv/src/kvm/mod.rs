@@ -12,7 +12,7 @@
 
 mod agent;
 pub(crate) mod block;
-mod cmdline;
+pub(crate) mod cmdline;
 mod handover;
 mod hypervisor;
 pub(crate) mod lifecycle;

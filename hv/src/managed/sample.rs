@@ -58,6 +58,8 @@ pub(crate) fn guest(session: &Session, hvparams: HvParams) -> Arc<Guest> {
         cpu_level: 0,
         cloud_init: None,
         host_key_seed: Default::default(),
+        pci_devices: Vec::new(),
+        pci_pools: Default::default(),
         metadata: None,
     };
     let dir = session.directory().join(ID.to_string());

@@ -7,13 +7,13 @@ mod bridged;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod contract;
+mod kvm_only;
 mod links;
 mod openvswitch;
 pub mod private;
 mod routed;
 mod setup;
 mod shaping;
-mod user;
 
 use gantry_model::config::NicMode;
 
@@ -33,6 +33,6 @@ pub fn backend(mode: NicMode) -> &'static dyn NetworkBackend {
         NicMode::Routed => &routed::Routed,
         NicMode::Openvswitch => &openvswitch::OpenVswitch,
         NicMode::Private => &private::Private,
-        NicMode::User => &user::User,
+        NicMode::User | NicMode::Sriov => &kvm_only::KvmOnly,
     }
 }

@@ -203,7 +203,7 @@ fn format_vif_spec(inputs: &ConfigInputs<'_>, nic: &Nic) -> String {
             let dot = if vlan.starts_with(|first: char| first.is_ascii_digit()) { "." } else { "" };
             vif.push_str(&format!(",bridge={link}{dot}{vlan}"));
         }
-        (Some(LinkKind::RoutingTable | LinkKind::None) | None, _) => {}
+        (Some(LinkKind::RoutingTable | LinkKind::PciPool | LinkKind::None) | None, _) => {}
     }
     match &inputs.spec.hvparams {
         HvParams::XenHvm(params) if params.emulates_nics() => {

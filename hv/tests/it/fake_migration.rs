@@ -40,6 +40,8 @@ fn spec(epoch: u64) -> GuestSpec {
         cpu_level: 0,
         cloud_init: None,
         host_key_seed: Default::default(),
+        pci_devices: Vec::new(),
+        pci_pools: Default::default(),
         metadata: None,
     }
 }

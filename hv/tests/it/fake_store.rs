@@ -36,6 +36,8 @@ fn guest(epoch: u64) -> GuestSpec {
         cpu_level: 0,
         cloud_init: None,
         host_key_seed: Default::default(),
+        pci_devices: Vec::new(),
+        pci_pools: Default::default(),
         metadata: None,
     }
 }

@@ -96,6 +96,8 @@ impl Fixture for KvmFixture {
             cpu_level: 0,
             cloud_init: None,
             host_key_seed: Default::default(),
+            pci_devices: Vec::new(),
+            pci_pools: Default::default(),
             metadata: None,
         };
         (spec, vec![Device::Path(path)])

@@ -142,6 +142,7 @@ pub struct Quota {
     pub memory_mib: Option<u64>,
     pub disk_mib: Option<u64>,
     pub snapshots: Option<u64>,
+    pub pci_devices: Option<u64>,
 }
 
 /// What all instances of a project have together.
@@ -152,6 +153,7 @@ pub struct Resources {
     pub memory_mib: u64,
     pub disk_mib: u64,
     pub snapshots: u64,
+    pub pci_devices: u64,
 }
 
 /// A new project.
@@ -202,6 +204,9 @@ pub struct QuotaPatch {
     #[serde(deserialize_with = "given")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<Option<u64>>,
+    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pci_devices: Option<Option<u64>>,
 }
 
 /// Tells a field that is null from one that is left out.

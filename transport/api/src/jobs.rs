@@ -98,6 +98,7 @@ pub enum CreatedKind {
     Network,
     Forward,
     RuleSet,
+    PciPool,
     Image,
     Repository,
     Receiver,

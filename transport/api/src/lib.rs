@@ -21,6 +21,7 @@ mod networks;
 mod nodes;
 mod notifications;
 mod parameters;
+mod pci;
 mod plan;
 mod replicas;
 mod session;
@@ -75,6 +76,7 @@ pub use self::notifications::{
     Incident, MailTls, NewReceiver, NewSilence, Notifications, Receiver, ReceiverKind,
     ReceiverPatch, Silence,
 };
+pub use self::pci::{NewPciPool, PciDevice, PciFunction, PciPool, PciPoolKind, PciPoolPatch};
 pub use self::plan::{Change, LockMode, Plan, PlannedLock, PlannedOp, PlannedStep};
 pub use self::replicas::{Replica, ReplicaPatch};
 pub use self::session::{

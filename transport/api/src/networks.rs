@@ -90,6 +90,7 @@ pub enum LinkMode {
     Openvswitch,
     Private,
     User,
+    Sriov,
 }
 
 /// Lets the instances of a group use a network.
@@ -97,7 +98,7 @@ pub enum LinkMode {
 #[serde(deny_unknown_fields)]
 pub struct NewConnection {
     pub mode: LinkMode,
-    /// The bridge, switch or routing table.
+    /// The bridge, switch, routing table, or pool of virtual functions.
     pub link: String,
     #[serde(default)]
     pub vlan: String,

@@ -103,10 +103,12 @@ fn describe_network(configuration: &Configuration, network: &Network) -> api::Ne
 }
 
 fn describe_project(project: &Project) -> api::ProjectPatch {
-    let api::Quota { instances, vcpus, memory_mib, disk_mib, snapshots } = to_quota(&project.quota);
-    let [instances, vcpus, memory_mib, disk_mib, snapshots] =
-        [instances, vcpus, memory_mib, disk_mib, snapshots].map(|limit| limit.map(Some));
-    let quota = api::QuotaPatch { instances, vcpus, memory_mib, disk_mib, snapshots };
+    let api::Quota { instances, vcpus, memory_mib, disk_mib, snapshots, pci_devices } =
+        to_quota(&project.quota);
+    let [instances, vcpus, memory_mib, disk_mib, snapshots, pci_devices] =
+        [instances, vcpus, memory_mib, disk_mib, snapshots, pci_devices]
+            .map(|limit| limit.map(Some));
+    let quota = api::QuotaPatch { instances, vcpus, memory_mib, disk_mib, snapshots, pci_devices };
     api::ProjectPatch {
         description: Some(project.description.clone()).filter(|text| !text.is_empty()),
         networks: non_empty(texts(&project.networks)),

@@ -28,6 +28,9 @@ pub enum MigrationBlocker {
     Unsupported,
     #[error("it uses PCI devices of its node")]
     Passthrough,
+    /// Unlike [`Self::Passthrough`], the guest can restart on another node of the pool.
+    #[error("it has PCI devices from a pool, whose state cannot be copied")]
+    HostDevices,
     #[error(
         "disk {index} did not finish growing; first run `gnt-instance grow-disk --absolute` with \
          its size"
@@ -91,6 +94,9 @@ fn find_in_settings(
 ) -> Option<MigrationBlocker> {
     if settings.sets_parameter("pci_pass") {
         return Some(MigrationBlocker::Passthrough);
+    }
+    if settings.has_host_devices() {
+        return Some(MigrationBlocker::HostDevices);
     }
     let defaults = state.defaults_on(instance.primary)?;
     let hvparams = with_iso_uuids(defaults.cluster, defaults.cluster.hvparams_of(instance));

@@ -34,6 +34,11 @@ pub fn build_spec(
     let cpu_level = if machine.board.follows_ganeti { 0 } else { common_cpu_level(state, node) };
     let from_pool =
         matches!(&hvparams, HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::Pool);
+    // An instance must stay changeable without its pool, so a missing one counts as empty.
+    let pci_pools = defaults.pci_demand(instance).into_keys().map(|name| {
+        let devices = cluster.pci_pools.get(&name).map(|pool| pool.devices_on(node).to_vec());
+        (name, devices.unwrap_or_default())
+    });
     Ok(GuestSpec {
         instance: instance.uuid,
         name: instance.name.clone(),
@@ -45,6 +50,8 @@ pub fn build_spec(
         disks: instance.volumes(node),
         nics: nics.collect::<Result<_, _>>()?,
         networks: networks.map(|network| (network.uuid, network.script_variables())).collect(),
+        pci_devices: instance.settings.pci_devices.clone(),
+        pci_pools: pci_pools.collect(),
         machine,
         dimms: Vec::new(),
         balloon: None,

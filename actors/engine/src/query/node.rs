@@ -429,6 +429,16 @@ const PARAMETERS: &[Column<Node>] = ndp!(|state, node, name| parameter(state, no
 /// Fields that all configuration objects have.
 const COMMON_COLUMNS: &[Column<Node>] = &[
     column!("tags", "Tags", Other, "Tags", |_, _, node| list(node.tags.iter().cloned())),
+    column!(
+        "pci_devices",
+        "PciDevices",
+        Other,
+        "Number of its devices in each pool",
+        |state, _, node| {
+            let pools = state.pci_devices_on(node.uuid).map(|(pool, _)| pool.clone());
+            Cell::Value(serde_json::json!(gantry_model::config::pci::count_pci_demand(pools)))
+        }
+    ),
     column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, node| number(node.ctime.0)),
     column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, node| number(
         node.mtime.0

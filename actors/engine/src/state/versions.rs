@@ -36,6 +36,7 @@ impl ClusterState {
                 hash(&(network.uuid, network.serial, Vec::from_iter(links)))
             }
             ObjectRef::RuleSet(name) => hash(cluster.rule_sets.get(name)?),
+            ObjectRef::PciPool(name) => hash(cluster.pci_pools.get(name)?),
             ObjectRef::Image(name) => {
                 hash(&cluster.images.iter().find(|image| image.name == *name)?.uuid)
             }

@@ -327,6 +327,7 @@ fn user_supplied_input(query: &FactQuery, current: &ClusterState) -> Option<&'st
         | FactQuery::DiskCapacity(_)
         | FactQuery::HealthCheck(_)
         | FactQuery::NetworkSurvey { .. }
+        | FactQuery::PciFunctions
         | FactQuery::StorageUnits { .. }
         | FactQuery::Volumes
         | FactQuery::Providers

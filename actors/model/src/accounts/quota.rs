@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::config::backups::Retention;
-use crate::config::{Cluster, Instance};
+use crate::config::{Defaults, Instance};
 use crate::ids::InstanceUuid;
 use crate::names::ProjectName;
 
@@ -22,11 +22,13 @@ pub enum QuotaKind {
     Disk,
     /// A schedule counts for all that it may keep, so that it never fails for lack of quota.
     Snapshots,
+    /// Devices from pools, including the virtual functions of NICs.
+    PciDevices,
 }
 
 impl QuotaKind {
-    pub const ALL: [Self; 5] =
-        [Self::Instances, Self::Vcpus, Self::Memory, Self::Disk, Self::Snapshots];
+    pub const ALL: [Self; 6] =
+        [Self::Instances, Self::Vcpus, Self::Memory, Self::Disk, Self::Snapshots, Self::PciDevices];
 
     /// What follows an amount in a message.
     #[must_use]
@@ -37,6 +39,7 @@ impl QuotaKind {
             Self::Memory => "MiB of memory",
             Self::Disk => "MiB of disk",
             Self::Snapshots => "snapshot(s)",
+            Self::PciDevices => "PCI device(s)",
         }
     }
 }
@@ -50,18 +53,23 @@ pub type Quota = BTreeMap<QuotaKind, u64>;
 pub struct Resources([u64; QuotaKind::ALL.len()]);
 
 impl Resources {
-    /// What an instance counts for, whether it runs or not. In the bin it needs no CPUs and no
-    /// memory, but it keeps its addresses, so it still counts as an instance.
+    /// What an instance counts for, whether it runs or not. In the bin it needs no CPUs, memory
+    /// or devices, but it keeps its addresses, so it still counts as an instance.
     #[must_use]
-    pub fn of(cluster: &Cluster, instance: &Instance) -> Self {
-        let params = instance.beparams.apply_to(&cluster.beparams);
+    pub fn of(defaults: Defaults<'_>, instance: &Instance) -> Self {
+        let params = instance.beparams.apply_to(&defaults.cluster.beparams);
         Self(QuotaKind::ALL.map(|kind| match kind {
             QuotaKind::Instances => 1,
-            QuotaKind::Vcpus | QuotaKind::Memory if instance.deleted.is_some() => 0,
+            QuotaKind::Vcpus | QuotaKind::Memory | QuotaKind::PciDevices
+                if instance.deleted.is_some() =>
+            {
+                0
+            }
             QuotaKind::Vcpus => params.vcpus.into(),
             QuotaKind::Memory => params.maxmem.into(),
             QuotaKind::Disk => instance.disks.iter().map(|disk| disk.size.0).sum(),
             QuotaKind::Snapshots => count_snapshots(instance),
+            QuotaKind::PciDevices => defaults.pci_demand(instance).values().sum::<usize>() as u64,
         }))
     }
 

@@ -65,6 +65,9 @@ pub struct Cluster {
     /// The firewall rule sets. Changing them does not count as a modification either.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rule_sets: BTreeMap<crate::names::RuleSetName, Vec<crate::config::firewall::Rule>>,
+    /// The pools of PCI devices. Changing them does not count as a modification either.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pci_pools: BTreeMap<crate::names::PciPoolName, crate::config::pci::PciPool>,
 }
 
 impl Cluster {
@@ -114,6 +117,7 @@ impl Cluster {
             policy: InstancePolicy::without_bounds(DiskTemplate::ALL.to_vec()),
             images: Vec::new(),
             rule_sets: BTreeMap::new(),
+            pci_pools: BTreeMap::new(),
         }
     }
 }

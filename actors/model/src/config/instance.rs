@@ -10,7 +10,7 @@ use crate::config::running::Grants;
 use crate::config::{Address, Disk, DiskTemplate, Nic, Replica, Snapshot, Volume};
 use crate::config::{InstanceSettings, MemoryId, RateLimits, Suspension};
 use crate::ids::{InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial};
-use crate::names::InstanceName;
+use crate::names::{InstanceName, PciPoolName};
 use crate::opcodes::DiskRequest;
 use crate::params::{BackendOverrides, HvOverrides, HvParams, HypervisorKind, PrivateParams};
 use crate::units::{MiB, Timestamp};
@@ -252,6 +252,12 @@ pub struct GuestSpec {
     pub disks: Vec<Volume>,
     /// In the order in which the guest sees them.
     pub nics: Vec<Nic>,
+    /// The pool of each PCI device that is not a NIC.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pci_devices: Vec<PciPoolName>,
+    /// The devices that the pools of `pci_devices` and `nics` have on this node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pci_pools: BTreeMap<PciPoolName, Vec<crate::config::pci::PciDevice>>,
     /// The run epoch of this start.
     pub epoch: RunEpoch,
     /// The TCP port of the display.

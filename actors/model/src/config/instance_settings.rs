@@ -12,8 +12,9 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::backups::Retention;
+use super::pci::GUEST_DEVICES_MAX;
 use super::rate_limits::{BYTE_RATES, REQUEST_RATES, RateLimits, format_bytes, parse_bytes};
-use crate::names::ProjectName;
+use crate::names::{PciPoolName, ProjectName};
 use crate::opcodes::PARAMETER_DEFAULT;
 use crate::schedule::{Schedule, ScheduleError, TimeZoneName, UnknownTimeZone};
 use crate::units::Millis;
@@ -35,7 +36,7 @@ const KEPT_SNAPSHOTS_MAX: u32 = 48;
 const PROJECT: &str = "project";
 
 /// The meaning of each setting, for the help of its option and for the API.
-const DESCRIPTIONS: [(&str, &str); 14] = [
+const DESCRIPTIONS: [(&str, &str); 15] = [
     ("project", "Project whose members may use the instance, or none"),
     ("protected", "Refuse to remove the instance or its disks, and to overwrite them"),
     ("notes", "Free text of up to 2048 bytes; an empty text removes it"),
@@ -65,6 +66,10 @@ const DESCRIPTIONS: [(&str, &str); 14] = [
     ("limit_disk_write_iops", "Write requests per second for each disk, or none"),
     ("limit_net_in", "Bytes per second that the guest may receive on each interface, or none"),
     ("limit_net_out", "Bytes per second that the guest may send on each interface, or none"),
+    (
+        "pci_devices",
+        "Pools to take PCI devices from, one for each device, such as gpu,gpu, or none",
+    ),
 ];
 
 /// How an instance is operated.
@@ -81,6 +86,9 @@ pub struct InstanceSettings {
     /// The project whose members may use the instance, and whose quota it counts against.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<ProjectName>,
+    /// The pool of each PCI device that the guest gets when it starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pci_devices: Vec<PciPoolName>,
 }
 
 /// When an instance starts, if several start together.
@@ -202,6 +210,8 @@ pub enum AllowedValues {
     RequestRate,
     #[error("the name of a project, or none")]
     Project,
+    #[error("at most {max} names with commas between them, or none")]
+    Names { max: usize },
 }
 
 impl InstanceSettings {
@@ -242,8 +252,8 @@ impl InstanceSettings {
 
     /// The names and texts of all settings.
     #[must_use]
-    pub fn all_rows(&self) -> [(&'static str, String); 14] {
-        let Self { protected, notes, start, snapshots, limits, project } = self;
+    pub fn all_rows(&self) -> [(&'static str, String); 15] {
+        let Self { protected, notes, start, snapshots, limits, project, pci_devices } = self;
         let or_none = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
         [
             ("protected", if *protected { "yes" } else { "no" }.to_owned()),
@@ -260,6 +270,7 @@ impl InstanceSettings {
             ("limit_net_in", format_bytes(limits.net_in_bytes)),
             ("limit_net_out", format_bytes(limits.net_out_bytes)),
             (PROJECT, or_none(project.as_ref().map(ProjectName::to_string))),
+            ("pci_devices", format_names(pci_devices)),
         ]
     }
 
@@ -288,6 +299,7 @@ impl InstanceSettings {
             "limit_net_out" => self.limits.net_out_bytes = parse_byte_rate(text)?,
             PROJECT if text == "none" => self.project = None,
             PROJECT => self.project = Some(text.parse().map_err(|_| AllowedValues::Project)?),
+            "pci_devices" => self.pci_devices = parse_names(text, GUEST_DEVICES_MAX)?,
             _ => unreachable!("setting {name} has a row but no parser"),
         }
         Ok(())
@@ -312,6 +324,27 @@ fn parse_notes(text: &str) -> Result<String, AllowedValues> {
         return Err(AllowedValues::Notes);
     }
     Ok(text.to_owned())
+}
+
+fn parse_names<N: std::str::FromStr>(text: &str, max: usize) -> Result<Vec<N>, AllowedValues> {
+    if text == "none" {
+        return Ok(Vec::new());
+    }
+    // These words could not be told from the values that clear the setting.
+    let parse = |name: &str| name.parse().ok().filter(|_| !is_reserved_word(name));
+    let names: Option<Vec<N>> = text.split(',').map(parse).collect();
+    names.filter(|names| names.len() <= max).ok_or(AllowedValues::Names { max })
+}
+
+/// Whether a setting gives this word a meaning of its own, so that it cannot name an object.
+#[must_use]
+pub fn is_reserved_word(name: &str) -> bool {
+    ["none", PARAMETER_DEFAULT].iter().any(|word| word.eq_ignore_ascii_case(name))
+}
+
+fn format_names(names: impl IntoIterator<Item = impl ToString>) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    if names.is_empty() { "none".to_owned() } else { names.join(",") }
 }
 
 fn parse_number(text: &str, range: &RangeInclusive<u32>) -> Result<u32, AllowedValues> {

@@ -31,6 +31,7 @@ mod node;
 mod node_change;
 mod node_params;
 pub mod os;
+pub mod pci;
 mod policy;
 mod policy_violation;
 pub mod private_network;
@@ -57,6 +58,7 @@ pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefa
 pub use instance::{AdminState, Forthcoming, GuestSpec, Instance, OpenMigration};
 pub use instance_settings::{
     AllowedValues, InstanceSettings, SettingChanges, SettingError, SnapshotPolicy, StartOrder,
+    is_reserved_word,
 };
 pub use master_ip::{InvalidMasterIp, MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings};
 pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};

@@ -37,11 +37,15 @@ pub enum NicError {
     /// The link is not a valid interface or routing table name.
     #[error("link {0:?} is not the name of an interface or table of at most 15 characters")]
     BadLink(String),
+    #[error("link {0:?} is not the name of a pool of PCI devices")]
+    BadPool(String),
     #[error("Specified VLAN parameter is invalid : {0:?} is not N, .N, :A:B or .N:A of 1 to 4094")]
     BadVlan(String),
     /// The mode cannot carry a VLAN tag.
     #[error("vlan cannot be used with mode {0}")]
     NoVlans(NicMode),
+    #[error("vlan must be a single number with mode {0}")]
+    NoTrunk(NicMode),
     #[error("mac {0:?} is not a unicast MAC address such as aa:00:00:12:34:56")]
     BadMac(String),
 }
@@ -67,13 +71,14 @@ impl NicParams {
     /// for defaults, which need no address.
     ///
     /// # Errors
-    /// `NotSelectable`, `NoLink`, `UnusedLink`, `NoAddress`, `BadLink`, `BadVlan` or `NoVlans`.
+    /// The [`NicError`] of the first parameter that does not suit the mode.
     pub fn check(&self, ip: Option<IpAddr>, is_nic: bool) -> Result<(), NicError> {
         let features = self.mode.features();
         if !is_nic {
             self.mode.check_selectable()?;
         }
-        if features.link.is_interface() && self.link.is_empty() {
+        let is_pool = features.link == LinkKind::PciPool;
+        if (features.link.is_interface() || is_pool) && self.link.is_empty() {
             return Err(NicError::NoLink(self.mode));
         }
         if features.link == LinkKind::None && !self.link.is_empty() {
@@ -82,11 +87,18 @@ impl NicParams {
         if features.needs_address && is_nic && ip.is_none() {
             return Err(NicError::NoAddress);
         }
-        if !self.link.is_empty() && !is_interface(&self.link) {
+        if is_pool && self.pci_pool().is_none() {
+            return Err(NicError::BadPool(self.link.clone()));
+        }
+        if !is_pool && !self.link.is_empty() && !is_interface(&self.link) {
             return Err(NicError::BadLink(self.link.clone()));
         }
-        if !self.vlan.parse::<Vlans>()?.is_empty() && !features.has_vlans {
+        let vlans: Vlans = self.vlan.parse()?;
+        if !vlans.is_empty() && !features.has_vlans {
             return Err(NicError::NoVlans(self.mode));
+        }
+        if is_pool && !vlans.tagged.is_empty() {
+            return Err(NicError::NoTrunk(self.mode));
         }
         Ok(())
     }

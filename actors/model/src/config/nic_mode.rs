@@ -26,11 +26,14 @@ pub enum NicMode {
     /// QEMU's user-mode networking, which needs no privileges. The guest connects out as a process
     /// of its node, and other guests cannot reach it.
     User,
+    /// An SR-IOV virtual function from the pool of PCI devices that `link` names.
+    Sriov,
 }
 
 impl NicMode {
     /// The modes that a user can choose.
-    pub const SELECTABLE: [Self; 4] = [Self::Bridged, Self::Routed, Self::Openvswitch, Self::User];
+    pub const SELECTABLE: [Self; 5] =
+        [Self::Bridged, Self::Routed, Self::Openvswitch, Self::User, Self::Sriov];
 
     /// The name of the mode, which is Ganeti's for the modes that it has.
     #[must_use]
@@ -41,6 +44,7 @@ impl NicMode {
             Self::Openvswitch => "openvswitch",
             Self::Private => "private",
             Self::User => "user",
+            Self::Sriov => "sriov",
         }
     }
 
@@ -70,6 +74,12 @@ impl NicMode {
                 link: LinkKind::None,
                 needs_address: false,
                 has_vlans: false,
+                filter: None,
+            },
+            Self::Sriov => ModeFeatures {
+                link: LinkKind::PciPool,
+                needs_address: false,
+                has_vlans: true,
                 filter: None,
             },
             Self::Private => ModeFeatures {
@@ -139,6 +149,8 @@ pub enum LinkKind {
     RoutingTable,
     /// A Linux bridge that Gantry creates on every node.
     OwnBridge,
+    /// A pool of virtual functions. Their packets bypass the node's kernel.
+    PciPool,
     /// Nothing: the NIC has no interface on the node.
     None,
 }
@@ -149,7 +161,7 @@ impl LinkKind {
     pub fn is_external(self) -> bool {
         match self {
             Self::Bridge | Self::Switch | Self::RoutingTable => true,
-            Self::OwnBridge | Self::None => false,
+            Self::OwnBridge | Self::PciPool | Self::None => false,
         }
     }
 
@@ -158,7 +170,7 @@ impl LinkKind {
     pub fn is_interface(self) -> bool {
         match self {
             Self::Bridge | Self::Switch | Self::OwnBridge => true,
-            Self::RoutingTable | Self::None => false,
+            Self::RoutingTable | Self::PciPool | Self::None => false,
         }
     }
 
@@ -167,7 +179,7 @@ impl LinkKind {
     pub fn is_linux_bridge(self) -> bool {
         match self {
             Self::Bridge | Self::OwnBridge => true,
-            Self::Switch | Self::RoutingTable | Self::None => false,
+            Self::Switch | Self::RoutingTable | Self::PciPool | Self::None => false,
         }
     }
 }

@@ -95,6 +95,12 @@ impl LockName {
         Self { level: LockLevel::Cluster, member: LockMember::One("notifications".to_owned()) }
     }
 
+    /// All pools of PCI devices. They share a lock, because a device may be in only one of them.
+    #[must_use]
+    pub fn pci_pools() -> Self {
+        Self { level: LockLevel::Cluster, member: LockMember::One("pci-pools".to_owned()) }
+    }
+
     /// A repository of backups, existing or not.
     #[must_use]
     pub fn repository(name: &crate::names::RepositoryName) -> Self {

@@ -130,7 +130,7 @@ device_options! {
         /// The network. It cannot be combined with `mode`, `link` or `vlan`.
         network: OrNone<NetworkName> = "a name, or none";
         /// How an interface without a network is connected.
-        mode: OrDefault<NicMode> = "one of bridged, routed, openvswitch, user, default";
+        mode: OrDefault<NicMode> = "one of bridged, routed, openvswitch, user, sriov, default";
         /// The bridge or the routing table; `default` restores the cluster's value.
         link: String = "a name, or default";
         /// The VLANs: `N` is untagged, and `:A:B` are tagged.

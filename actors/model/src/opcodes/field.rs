@@ -82,6 +82,9 @@ fields! {
     crate::config::private_network::NodePort: "a port such as 8080/tcp or 53/udp", such as "80/tcp";
     std::num::NonZeroU16: "a port from 1 to 65535", such as 80;
     crate::names::RuleSetName: "the name of a rule set", such as "web";
+    crate::names::PciPoolName: "the name of a pool of PCI devices", such as "gpu";
+    crate::config::pci::NodeDevice: "NODE=ADDRESS, such as node1=0000:03:00.0",
+        such as "node2=0000:03:00.0";
     crate::config::firewall::Rule: "a rule such as in:accept,proto=tcp,port=22,peer=192.0.2.0/24",
         such as "in:accept";
     Address: "an IP address", such as "192.0.2.1";
@@ -91,7 +94,7 @@ fields! {
     OrNone<Address>: "an IP address, or none", such as "none";
     OrNone<Subnet>: "a subnet such as 2001:db8::/64, or none", such as "none";
     OrNone<MacPrefix>: "a MAC prefix such as aa:00:00, or none", such as "none";
-    NicMode: "bridged, routed, openvswitch or user", such as "bridged";
+    NicMode: "bridged, routed, openvswitch, user or sriov", such as "bridged";
     AllocPolicy: "preferred, last_resort or unallocable", such as "preferred";
     GroupPolicyChange: "an object as in the policy of a node group", such as {};
     EvacuationMode: "primary-only, secondary-only or all", such as "all";

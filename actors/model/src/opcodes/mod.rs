@@ -25,6 +25,7 @@ mod network;
 mod node;
 mod notification;
 mod oob;
+mod pci;
 mod queries;
 mod repository;
 mod request;
@@ -83,6 +84,7 @@ pub use node::{
 };
 pub use notification::{NotificationRemove, NotificationSet, NotificationSilence};
 pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};
+pub use pci::{PciPoolAdd, PciPoolQuery, PciPoolRemove, PciPoolSetParams, PciScan};
 pub use queries::{
     ClusterQuery, InstanceConsole, InstanceQueryData, Query, QueryFields, TagsGet, TagsSearch,
 };
@@ -118,6 +120,7 @@ pub use verify::{
 
 use crate::config::backups::{BackupInfo, Repository};
 use crate::config::firewall::RuleSetInfo;
+use crate::config::pci::{PciPoolInfo, ScannedFunction};
 use crate::levels::LEVEL_FIRST;
 use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName, SecretName};
 pub use crate::params::PARAMETER_DEFAULT;
@@ -518,6 +521,16 @@ opcodes! {
     FirewallRemove = "OP_FIREWALL_REMOVE", "firewall/remove";
     /// Lists the firewall rule sets.
     FirewallQuery = "OP_FIREWALL_QUERY", "firewall/list" -> Vec<RuleSetInfo>;
+    /// Creates a pool of PCI devices.
+    PciPoolAdd = "OP_PCI_POOL_ADD", "pci/add";
+    /// Changes the devices of a pool.
+    PciPoolSetParams = "OP_PCI_POOL_SET_PARAMS", "pci/modify";
+    /// Removes a pool of PCI devices.
+    PciPoolRemove = "OP_PCI_POOL_REMOVE", "pci/remove";
+    /// Lists the pools of PCI devices.
+    PciPoolQuery = "OP_PCI_POOL_QUERY", "pci/list" -> Vec<PciPoolInfo>;
+    /// Lists the PCI functions of nodes.
+    PciScan = "OP_PCI_SCAN", "pci/scan" -> Vec<ScannedFunction>;
     /// Adds tags.
     TagsSet = "OP_TAGS_SET", "tags/set";
     /// Removes tags.

@@ -9,6 +9,7 @@ use crate::config::description::FoundBackup;
 use crate::config::disks::StoragePool;
 use crate::config::exports::FoundExport;
 use crate::config::os::OsDefinition;
+use crate::config::pci::HostFunction;
 use crate::config::private_network::NodePort;
 use crate::config::trust::{CaRecord, SealedSecret};
 use crate::config::{GuestSpec, MemoryId, MirrorState, Subnet, Volume};
@@ -84,6 +85,8 @@ pub enum FactQuery {
     HealthCheck(Box<HealthCheck>),
     /// What a private network would meet on the node, whose daemon listens at `host`.
     NetworkSurvey { host: String },
+    /// The node's PCI functions.
+    PciFunctions,
     /// The node's storage units of this kind.
     StorageUnits {
         kind: StorageKind,
@@ -173,6 +176,7 @@ impl FactQuery {
             | Self::Providers => "query its storage",
             Self::HealthCheck(_) => "examine itself",
             Self::NetworkSurvey { .. } => "examine its network",
+            Self::PciFunctions => "list its PCI devices",
             Self::OsDefinitions => "read its OS definitions",
             Self::Exports | Self::Export { .. } => "read its exports",
             Self::Catalog { .. } | Self::PrunePreview { .. } | Self::Backup { .. } => {
@@ -231,6 +235,8 @@ pub enum Fact {
     HealthReport(Box<HealthReport>),
     /// The node can provide private networks.
     NetworkSurvey(Box<NetworkSurvey>),
+    /// The functions, sorted by address.
+    PciFunctions(Vec<HostFunction>),
     StorageUnits(Vec<StorageUnit>),
     /// The logical volumes, with one entry for each device that a volume is on.
     Volumes(Vec<VolumeReport>),
@@ -376,6 +382,9 @@ typed_queries! {
     network_survey(host: &str) -> NetworkSurvey
         = FactQuery::NetworkSurvey { host: host.to_owned() },
         Fact::NetworkSurvey(survey) => &**survey;
+    /// [`FactQuery::PciFunctions`].
+    pci_functions() -> Vec<HostFunction>
+        = FactQuery::PciFunctions, Fact::PciFunctions(functions) => functions;
     /// [`FactQuery::StorageUnits`].
     storage_units(kind: StorageKind, pools: Vec<StoragePool>) -> Vec<StorageUnit>
         = FactQuery::StorageUnits { kind, pools }, Fact::StorageUnits(units) => units;

@@ -7,6 +7,7 @@
 
 use crate::config::cloud_init::CLOUD_INIT_BYTES_MAX;
 use crate::config::exports::CONFIG_BYTES_MAX;
+use crate::config::pci::HostFunction;
 use crate::errors::{Fault, FaultDetail};
 use crate::hooks::HookFailure;
 use crate::oob::OobAnswer;
@@ -57,6 +58,12 @@ const SETTINGS_BYTES_MAX: usize = 16 * 1024;
 /// Limit for the spec of a guest that migrates, which is stored with the job's plan. A lower limit
 /// would prevent the migration of a guest whose cloud-init parameters are as large as allowed.
 const SPEC_BYTES_MAX: usize = 4 * CLOUD_INIT_BYTES_MAX;
+
+/// Maximum number of PCI functions of a node. A large server with several SR-IOV cards has 1500.
+const PCI_FUNCTIONS_MAX: usize = 4096;
+
+/// Limit for the name of a driver or a network interface. The kernel's own limits are lower.
+const KERNEL_NAME_BYTES_MAX: usize = 64;
 
 /// The suffix of a truncated text.
 const TRUNCATION_MARKER: &str = " [cut off]";
@@ -334,6 +341,17 @@ impl Fact {
                     budget.fit_text(&mut problem.text);
                     budget.fit_text(&mut problem.fix);
                 });
+            }
+            Self::PciFunctions(functions) => {
+                // With a part of the functions, an IOMMU group could seem to have no other members.
+                if functions.len() > PCI_FUNCTIONS_MAX {
+                    return Self::No { reason: "it has too many PCI functions".into() };
+                }
+                for HostFunction { driver, interface, .. } in functions {
+                    for name in driver.iter_mut().chain(interface) {
+                        truncate_text(name, KERNEL_NAME_BYTES_MAX);
+                    }
+                }
             }
             Self::OsDefinitions(definitions) => shorten_definitions(definitions, &mut budget),
             Self::Exports(names) => {

@@ -87,6 +87,7 @@ codes! {
     NodeLvm "ENODELVM" Node Nodes;
     NodeNet "ENODENET" Node Nodes;
     NodeOs "ENODEOS" Node Nodes;
+    NodePci "ENODEPCI" Node Nodes;
     NodeOrphanInstance "ENODEORPHANINSTANCE" Node Nodes;
     NodeRpc "ENODERPC" Node Nodes;
     NodeSsh "ENODESSH" Node Nodes;

@@ -42,6 +42,9 @@ pub struct HealthCheck {
     pub guest_files: BTreeSet<String>,
     /// The bridges that the guests in the node's group use.
     pub bridges: Vec<String>,
+    /// The devices that the node has in pools. Guests must be able to use them.
+    #[serde(default)]
+    pub pci_devices: Vec<(crate::names::PciPoolName, crate::config::pci::PciDevice)>,
     /// The private networks that must work.
     pub private_networks: Vec<(crate::ids::NetworkUuid, crate::names::NetworkName)>,
     /// The replication address, which the machine must have.

@@ -154,6 +154,7 @@ async fn answer_query(sources: &FactSources, query: FactQuery, known_guests: Kno
         FactQuery::NetworkSurvey { host } => {
             Box::pin(crate::network::private::survey(env, host)).await
         }
+        FactQuery::PciFunctions => query_pci_functions(env).await,
         FactQuery::StorageUnits { kind, pools } => query_units(env, *kind, pools).await,
         FactQuery::Providers => crate::disk::units::query_providers(env).await,
         FactQuery::OsDefinitions => {
@@ -384,6 +385,14 @@ fn missing_disk_message(disk: &Volume) -> String {
         _ => "",
     };
     format!("disk {} does not exist: there is no {}{hint}", disk.index, disk.location)
+}
+
+async fn query_pci_functions(env: &NodeEnv) -> Result<Fact, Fault> {
+    let attempted = "list the PCI devices";
+    let machine = Arc::clone(&env.machine);
+    let scanned = env.run_quick(attempted, move || machine.scan_pci()).await;
+    let scanned = scanned.map_err(|error| pool_fault(&error, attempted))?;
+    scanned.map(Fact::PciFunctions).map_err(|error| guest_fault(&error, attempted))
 }
 
 async fn query_image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {

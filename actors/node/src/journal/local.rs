@@ -407,6 +407,8 @@ mod tests {
             cpu_level: 0,
             cloud_init: None,
             host_key_seed: Default::default(),
+            pci_devices: Vec::new(),
+            pci_pools: Default::default(),
             metadata: None,
         };
         let start = LastStart {

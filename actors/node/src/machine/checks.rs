@@ -5,8 +5,10 @@ use std::net::UdpSocket;
 use std::path::Path;
 
 use gantry_host::DiskSpace;
+use gantry_hv::pci::PciBus;
 use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 use gantry_model::verify::{Code, HealthCheck, Problem};
+use gantry_wire::ErrorChain;
 use nix::unistd::{AccessFlags, access};
 
 /// The free space that the state directory needs. With less, the next snapshot of a large cluster's
@@ -51,7 +53,27 @@ pub(super) fn find_problems(check: &HealthCheck, state_dir: &Path) -> Vec<Proble
         let fix = format!("free some space on the file system that `df {dir}` shows");
         report(Code::NodeSetup, format!("{dir} has less than {free_mib_min} MiB free"), fix);
     }
+    problems.extend(find_pci_problems(check));
     problems
+}
+
+fn find_pci_problems(check: &HealthCheck) -> Vec<Problem> {
+    if check.pci_devices.is_empty() {
+        return Vec::new();
+    }
+    let host = match PciBus::local().scan() {
+        Ok(host) => host,
+        Err(error) => {
+            let fix = "run `gantry doctor` there".to_owned();
+            return vec![Problem::new(Code::NodePci, ErrorChain(&error).to_string(), fix)];
+        }
+    };
+    let problems = check.pci_devices.iter().filter_map(|(pool, device)| {
+        let text = format!("pool {pool} has an unusable device: {}", device.check(&host).err()?);
+        let fix = format!("repair that, or remove the device with `gantry pci modify {pool}`");
+        Some(Problem::new(Code::NodePci, text, fix))
+    });
+    problems.collect()
 }
 
 fn is_program(path: &str) -> bool {

@@ -6,6 +6,9 @@ pub(crate) mod master_address;
 use std::path::Path;
 
 use gantry_host::{NodeResources, ResourceError, process_memory_bytes};
+use gantry_hv::HvError;
+use gantry_hv::pci::PciBus;
+use gantry_model::config::pci::HostFunction;
 use gantry_model::verify::{HealthCheck, Problem};
 
 /// Measures a machine. Called on a blocking thread.
@@ -42,6 +45,14 @@ pub trait Machine: Send + Sync + 'static {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 
+    /// Lists the PCI functions. It blocks. A simulated machine has none.
+    ///
+    /// # Errors
+    /// If sysfs cannot be read.
+    fn scan_pci(&self) -> Result<Vec<HostFunction>, HvError> {
+        Ok(Vec::new())
+    }
+
     /// Checks for the bridges, addresses and programs that a health check names, and for what the
     /// daemon itself needs. A simulated machine has no problems.
     fn find_problems(&self, _check: &HealthCheck, _state_dir: &Path) -> Vec<Problem> {
@@ -76,6 +87,10 @@ impl Machine for ThisMachine {
 
     fn open_sysrq_trigger(&self) -> std::io::Result<std::fs::File> {
         std::fs::OpenOptions::new().write(true).open("/proc/sysrq-trigger")
+    }
+
+    fn scan_pci(&self) -> Result<Vec<HostFunction>, HvError> {
+        PciBus::local().scan()
     }
 
     fn find_problems(&self, check: &HealthCheck, state_dir: &Path) -> Vec<Problem> {

@@ -54,6 +54,8 @@ fn start(step: StepId, epoch: u64) -> CallNode {
         cpu_level: 0,
         cloud_init: None,
         host_key_seed: Default::default(),
+        pci_devices: Vec::new(),
+        pci_pools: Default::default(),
         metadata: None,
     };
     let call = NodeCall::InstanceStart(InstanceStart { spec, paused: false });

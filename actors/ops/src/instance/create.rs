@@ -338,6 +338,7 @@ impl Creation {
         let mut nic_warnings = Vec::new();
         let mut instance = self.new_instance(state, facts, node, &mut nic_warnings)?;
         super::settings::check_supported(&instance)?;
+        crate::pci::guests::check_instance(state, &instance)?;
         let content = self.plan_content(state, facts, &mut instance, node)?;
         crate::steps::exclusive::check(state, instance.nodes(), &instance.disks)?;
         links::assign_links(state, facts, &mut instance)?;
@@ -362,6 +363,9 @@ impl Creation {
         spec.epoch = helper.map_or(spec.epoch, os::HelperGuest::next_epoch);
         check_hypervisor(node, &spec, facts)?;
         let spare = starts.then(|| guest::check_memory(state, facts, node, &spec));
+        if starts {
+            crate::pci::guests::check_free(state, node, Some(spec.instance), &spec.pci_demand())?;
+        }
         let limit =
             |spare: MiB| MiB(gantry_engine::memory::reserved_memory(state, node.uuid).0 + spare.0);
         // Other jobs can take the memory while the node lock is shared, or is released for a resync

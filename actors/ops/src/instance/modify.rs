@@ -91,6 +91,9 @@ pub struct Plan {
     running_memory: MiB,
     /// Whether device changes are hotplugged.
     hotplugs: bool,
+    /// Whether a NIC in mode `sriov` is added, changed or removed. All changes of NICs then wait
+    /// for a restart, because such a NIC may replace another one.
+    changes_virtual_functions: bool,
     plugs: Vec<hotplug::HotplugChange>,
 }
 
@@ -110,6 +113,7 @@ impl Plan {
     fn changes_guest(&self) -> bool {
         Hardware::from_instance(&self.old) != Hardware::from_instance(&self.new)
             || self.touches(settings::LIMITS)
+            || self.touches(settings::PCI_DEVICES)
             || (self.hotplugs && (self.touches("be/vcpus") || self.touches("be/maxmem")))
             || (self.hotplugs
                 && CDROM_PARAMS.iter().any(|name| self.touches(&format!("hv/{name}"))))
@@ -275,6 +279,7 @@ impl LogicalUnit for InstanceSetParams {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let mut plan = build_plan(self, state, facts)?;
         state.check_network_owners(&plan.new)?;
+        settings::check_devices(state, &plan)?;
         crate::async_replica::check_change(state, &plan.old, &plan.new)?;
         if !plan.copies_snapshots() {
             super::snapshots::check_no_snapshots(&plan.old, disks_only_in(&plan.old, &plan.new))?;
@@ -412,6 +417,7 @@ fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Re
         running_memory: report.map_or(MiB(0), |report| report.memory),
         hotplugs: is_running && op.hotplug && old.hypervisor().has_hotplug(),
         plugs: Vec::new(),
+        changes_virtual_functions: false,
         wipes: cluster.settings.prealloc_wipe_disks,
         changes: Vec::new(),
         touched: Vec::new(),
@@ -435,6 +441,7 @@ fn build_plan(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Re
     links::assign_links(state, facts, &mut plan.new)?;
     devices::change_nics(op, state, facts, &mut plan)?;
     devices::keep_former_addresses(&mut plan)?;
+    plan.changes_virtual_functions = settings::changes_virtual_functions(state, &plan)?;
     firewall::plan_changes(state, facts, &mut plan)?;
     // The new parameters are checked against the new settings.
     plan.new.settings = super::settings::with_changes(old.settings.clone(), op.settings.as_ref())?;

@@ -38,11 +38,13 @@ pub(super) fn find_obstacle(
     template: DiskTemplate,
     hypervisor: HypervisorKind,
 ) -> Option<String> {
-    let takes_live_snapshots = matches!(hypervisor, HypervisorKind::Kvm | HypervisorKind::Fake);
+    let is_like_kvm = matches!(hypervisor, HypervisorKind::Kvm | HypervisorKind::Fake);
     if name == "snapshot_schedule" && !template.has_snapshots() {
         Some(format!("disks of template {template} have no snapshots"))
-    } else if name == "snapshot_schedule" && !takes_live_snapshots {
+    } else if name == "snapshot_schedule" && !is_like_kvm {
         Some(format!("hypervisor {hypervisor} cannot take a snapshot of a running guest"))
+    } else if name == "pci_devices" && !is_like_kvm {
+        Some(format!("hypervisor {hypervisor} cannot take devices from a pool"))
     } else if name.starts_with("limit_") && !hypervisor.has_rate_limits() {
         Some(format!("hypervisor {hypervisor} has no rate limits"))
     } else {

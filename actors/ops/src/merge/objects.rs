@@ -43,6 +43,9 @@ impl MergePlanner<'_> {
         for node in &holdings.nodes {
             self.merge_node(node, groups.get(&node.group).copied().unwrap_or(node.group), &tags);
         }
+        if self.report.conflicts.len() == n_conflicts {
+            self.merge_pci_pools();
+        }
         // If a node or network was rejected, everything on it would be rejected too, and those
         // conflicts would hide the cause.
         let has_no_conflicts = self.report.conflicts.len() == n_conflicts;
@@ -79,6 +82,22 @@ impl MergePlanner<'_> {
                 let rules = Some(theirs.clone());
                 self.add(ConfigDelta::RuleSet { name: name.clone(), rules }, "remove some");
             }
+        }
+    }
+
+    /// Pools with the same name are combined.
+    fn merge_pci_pools(&mut self) {
+        let holdings = &self.request.inventory;
+        for (name, theirs) in &holdings.cluster.pci_pools {
+            let mut pool = self.state.find_pci_pool(name).unwrap_or(theirs).clone();
+            if pool.kind != theirs.kind {
+                self.report_conflict(format!(
+                    "pool {name} has another kind of devices there; give one of them another name"
+                ));
+                continue;
+            }
+            pool.nodes.extend(theirs.nodes.clone());
+            self.add(ConfigDelta::PciPool { name: name.clone(), pool: Some(pool) }, "remove some");
         }
     }
 

@@ -134,6 +134,7 @@ impl LogicalUnit for NetworkConnect {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Connection, Fault> {
         let mut plan = Connection::find(state, &self.network_name, &self.group_name)?;
         let new = params(self);
+        crate::pci::guests::check_link(state, &new)?;
         let is_changed = plan.params.as_ref().is_none_or(|old| self.replace && *old != new);
         if is_changed && self.conflicts_check {
             overlaps::check_disjoint(state, &plan.network, &plan.group, &new).map_err(|fault| {

@@ -77,6 +77,7 @@ impl<'a> QueriedNodes<'a> {
                     let subject = match query.query() {
                         FactQuery::OsDefinitions => "OS definitions",
                         FactQuery::Exports => "the list of exports",
+                        FactQuery::PciFunctions => "the list of PCI devices",
                         _ => "storage data",
                     };
                     warning_lines.push(format!(

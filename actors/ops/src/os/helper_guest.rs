@@ -49,7 +49,8 @@ impl HelperGuest {
         }
         let is_in_config = state.instances.contains_key(&instance.uuid);
         let epoch = if is_in_config { state.next_epoch(instance) } else { RunEpoch(1) };
-        let spec = GuestSpec { cloud_init: None, ..guest::spec(state, instance, epoch)? };
+        let mut spec = GuestSpec { cloud_init: None, ..guest::spec(state, instance, epoch)? };
+        spec.pci_devices.clear();
         let call = InstanceRunHelper { spec, image: image.to_owned(), timeout, script: None };
         Ok(Self { node: instance.primary, call, is_in_config })
     }

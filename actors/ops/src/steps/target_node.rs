@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
 use gantry_model::rpc::facts::{FactQuery, Facts};
@@ -87,7 +87,14 @@ pub(crate) fn build_request<'a, M: MoveOpcode>(
             errors => errors.iter().map(reason).collect::<Vec<_>>().join("; "),
         };
         let text = format!("no other node can take instance {}: {reasons}", instance.name);
-        return Err(Fault::new(FaultCode::InsufficientResources, text));
+        let fault = Fault::new(FaultCode::InsufficientResources, text);
+        let lacks_devices =
+            |(_, fault): &(_, Fault)| fault.detail.as_deref() == Some(&FaultDetail::NoPciDevice);
+        return Err(if !errors.is_empty() && errors.iter().all(lacks_devices) {
+            fault.with_detail(FaultDetail::NoPciDevice)
+        } else {
+            fault
+        });
     }
     let allocator = effective_allocator(op.iallocator(), cluster);
     Ok(AllocationRequest {

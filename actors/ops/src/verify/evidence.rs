@@ -148,6 +148,8 @@ pub fn build_health_checks(
     for (node, check) in checks.iter_mut().filter(|(_, check)| !check.hypervisors.is_empty()) {
         let group_bridges = state.group_of(*node).and_then(|group| bridges.get(&group));
         check.bridges.extend(group_bridges.into_iter().flatten().cloned());
+        let devices = state.pci_devices_on(*node);
+        check.pci_devices.extend(devices.map(|(pool, device)| (pool.clone(), device.clone())));
     }
     assign_neighbors(state, depth, &mut checks);
     checks

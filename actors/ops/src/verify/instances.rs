@@ -10,6 +10,7 @@ use gantry_model::tasks::TaskKind;
 use gantry_model::verify::{Code, DiskDefect, Problem, Remedy};
 
 use super::{Findings, Scope};
+use crate::pci::guests::check_present;
 use crate::steps::departures::describe_newest_backup;
 use crate::steps::policy::find_violations;
 use crate::steps::policy::join_violations;
@@ -31,6 +32,13 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         check_running_guest(scope, instance, findings);
         check_disk_problems(instance, &condition, findings);
         super::firmware_and_cds::check(scope, instance, findings);
+        if let Some(node) = state.nodes.get(&instance.primary)
+            && instance.deleted.is_none()
+            && let Err(fault) = check_present(state, node, &state.pci_demand(instance))
+        {
+            let fix = format!("move it, or run `gnt-instance modify {name}`");
+            findings.add_warning(Code::InstanceUnsuitableNode, name, fault.message, fix);
+        }
         if lacks_files {
             super::guest_files::check(scope, instance, findings);
         }
@@ -205,6 +213,7 @@ fn check_running_guest(scope: &Scope<'_>, instance: &Instance, findings: &mut Fi
         | MigrationBlocker::GrowingDisk { .. }
         | MigrationBlocker::TpmState
         | MigrationBlocker::Unsupported
+        | MigrationBlocker::HostDevices
         | MigrationBlocker::Passthrough => return,
     };
     let reason = blocker.to_string();

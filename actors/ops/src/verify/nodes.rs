@@ -406,7 +406,9 @@ pub(super) fn check_placement(
                 return findings.add_error(Code::NodeN1, name, text, "run `hcheck -L`".to_owned());
             }
         };
-        let Some(Risk { fails_n_plus_one, shared_tags }) = risk else { continue };
+        let Some(Risk { fails_n_plus_one, shared_tags, without_spare_devices }) = risk else {
+            continue;
+        };
         if *fails_n_plus_one && is_known {
             let (text, fix) = match find_unavailable_secondary(scope, node) {
                 Some(other) => (
@@ -425,6 +427,11 @@ pub(super) fn check_placement(
                 ),
             };
             findings.add_error(Code::NodeN1, name, text, fix);
+        }
+        if let Some(names) = crate::format_names(without_spare_devices).filter(|_| is_known) {
+            let text = format!("if it fails, no other node has free PCI devices for {names}");
+            let fix = "add a device of another node with `gantry pci modify`".to_owned();
+            findings.add_warning(Code::NodeN1, name, text, fix);
         }
         for tag in shared_tags {
             let text = format!("it runs several instances with the exclusion tag {tag}");

@@ -56,6 +56,7 @@ fn minimum_sizes(policy: &Policy) -> Vec<Demand> {
             status: InstanceStatus::Running,
             auto_balance: false,
             is_pinned: false,
+            constraints: Default::default(),
             primary: NodeIdx(0),
             secondary: None,
             template: DiskTemplate::Plain,

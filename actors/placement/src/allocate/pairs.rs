@@ -99,6 +99,7 @@ impl<const N: usize> PairSearch<'_, N> {
     fn try_as_primary(&self, node: NodeIdx) -> Result<(NodeDelta<N>, i64), FailMode> {
         let Allocator { cluster, layout, options, .. } = *self.allocator;
         cluster.check_policy(self.instance, node)?;
+        layout.check_devices(cluster, self.instance, node)?;
         let old = layout.load(node);
         let mut load = *old;
         let n_conflicts = layout.node_instances[node.index()].n_conflicts(self.demand, 0);

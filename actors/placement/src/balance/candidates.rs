@@ -138,6 +138,7 @@ impl<'a, const N: usize> MovingInstance<'a, N> {
         let load = layout.load(node);
         let demand = self.demand;
         let n_conflicts = self.n_conflicts(node);
+        layout.check_devices(cluster, self.instance, node).ok()?;
         load.check_primary(capacity, demand, n_conflicts, force).ok()?;
         Some(load.penalty_delta_with(capacity, demand, n_conflicts))
     }

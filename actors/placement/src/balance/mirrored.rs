@@ -52,6 +52,7 @@ impl<'a, const N: usize> MirroredMoves<'a, N> {
         let mut interim_load = secondary_load;
         let n_conflicts = guest.n_conflicts(secondary);
         let is_promoted = cluster.can_migrate(old, secondary)
+            && layout.check_devices(cluster, guest.instance, secondary).is_ok()
             && interim_load
                 .add_primary(secondary_ref.capacity, demand, n_conflicts, 0, guest.force_primary)
                 .is_ok();

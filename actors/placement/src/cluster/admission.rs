@@ -19,6 +19,7 @@ impl Layout {
     ) -> Result<Change, FailMode> {
         let demand = cluster.demand(instance);
         let node = placement.primary;
+        self.check_devices(cluster, instance, node)?;
         let n_conflicts = self.node_instances[node.index()].n_conflicts(demand, 0);
         // Most calls fail, so check before copying the load.
         self.load(node).check_primary(cluster.capacity(node), demand, n_conflicts, force)?;

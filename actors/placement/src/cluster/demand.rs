@@ -28,6 +28,8 @@ pub struct Demand {
     pub is_forthcoming: bool,
     /// Whether balancing may move the instance.
     pub is_movable: bool,
+    /// Whether the instance needs PCI devices. The description says which.
+    pub needs_devices: bool,
     /// CPU, memory, disk and network load, in arbitrary units.
     pub utilisation: [f64; 4],
     pub(crate) exclusion_tags: Box<[u32]>,
@@ -52,6 +54,7 @@ impl Demand {
             is_movable: instance.template.is_balanced()
                 && instance.auto_balance
                 && !instance.is_pinned,
+            needs_devices: !instance.constraints.devices.is_empty(),
             utilisation: [1.0; 4],
             exclusion_tags: tags.exclusion_tags(instance),
             desired_locations: tags.desired_locations(instance),

@@ -107,6 +107,7 @@ impl Layout {
         let old = self.placement(instance);
         let demand = cluster.demand(instance);
         let secondary = old.secondary?;
+        self.check_devices(cluster, instance, secondary).ok()?;
         let placement = Placement { primary: secondary, secondary: Some(old.primary) };
         let mut primary_load = self.secondary_load_without(cluster, instance, secondary);
         let misplacement = cluster.misplacement(demand, placement);

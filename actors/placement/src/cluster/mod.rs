@@ -7,6 +7,7 @@ mod admission;
 mod capacity;
 mod columns;
 mod demand;
+mod devices;
 mod forced_moves;
 mod layout;
 mod load;

@@ -161,6 +161,9 @@ impl Mover<'_> {
         secondary: Option<NodeIdx>,
         force: bool,
     ) -> Result<Load, FailMode> {
+        if node != self.old.primary {
+            self.layout.check_devices(self.cluster, self.instance, node)?;
+        }
         // On its old node, the instance must not conflict with its own tags.
         let n_own = u32::from(node == self.old.primary);
         let n_conflicts = self.layout.node_instances[node.index()].n_conflicts(self.demand, n_own);

@@ -1,5 +1,7 @@
 //! The description of an instance.
 
+use std::collections::BTreeMap;
+
 use super::DiskTemplate;
 use crate::index::NodeIdx;
 
@@ -87,6 +89,13 @@ pub struct Disk {
     pub n_spindles: Option<i64>,
 }
 
+/// What restricts the nodes of an instance, besides its size. Ganeti's formats have none of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Constraints {
+    /// The number of PCI devices that it needs from each pool.
+    pub devices: BTreeMap<String, usize>,
+}
+
 /// An instance as it was reported.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Instance {
@@ -107,6 +116,8 @@ pub struct Instance {
     /// Whether the instance must stay in place, because its running guest cannot migrate or its
     /// node does not answer.
     pub is_pinned: bool,
+    /// What it needs of its primary node.
+    pub constraints: Constraints,
     /// The node that runs the guest.
     pub primary: NodeIdx,
     /// The node that holds the DRBD replica, if any.

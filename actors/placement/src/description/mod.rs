@@ -9,7 +9,7 @@ mod node;
 mod policy;
 mod template;
 
-pub use instance::{Disk, Instance, InstanceStatus};
+pub use instance::{Constraints, Disk, Instance, InstanceStatus};
 pub use lookup::{NameError, common_suffix, find_name};
 pub use node::{Group, Node};
 pub use policy::{AllocPolicy, Bounds, Policy, Spec};

@@ -1,5 +1,7 @@
 //! The descriptions of node groups and nodes.
 
+use std::collections::BTreeMap;
+
 use super::{AllocPolicy, Policy};
 use crate::index::GroupIdx;
 
@@ -61,6 +63,8 @@ pub struct Node {
     pub tags: Vec<String>,
     /// Whether the hypervisor is KVM, which does not report the memory of the node's own system.
     pub is_kvm: bool,
+    /// The number of PCI devices that it has in each pool.
+    pub devices: BTreeMap<String, usize>,
 }
 
 impl Node {
@@ -85,6 +89,7 @@ impl Node {
             exclusive_storage: false,
             tags: Vec::new(),
             is_kvm: false,
+            devices: BTreeMap::new(),
         }
     }
 }

@@ -54,7 +54,8 @@ impl FillResult {
     #[must_use]
     pub fn reasons(&self) -> Vec<(FailMode, usize)> {
         let is_refused = self.is_not_redundant;
-        self.failures.iter().filter(|(reason, _)| !is_refused || *reason == FailMode::N1).collect()
+        let known = self.failures.iter().filter(|(reason, _)| reason.is_known_to_ganeti());
+        known.filter(|(reason, _)| !is_refused || *reason == FailMode::N1).collect()
     }
 }
 

@@ -41,6 +41,7 @@ pub(super) fn shrink(instance: &Instance, lacking: FailMode, n_steps: i64) -> Op
         | FailMode::Tags
         | FailMode::Mig
         | FailMode::DiskCount
+        | FailMode::Devices
         | FailMode::Internal => None,
     }
 }

@@ -141,6 +141,7 @@ pub(super) fn read_instance(name: &str, instance: &Object<'_>) -> Result<Instanc
         status,
         auto_balance: true,
         is_pinned: false,
+        constraints: Default::default(),
         primary: NodeIdx(0),
         secondary: None,
         template: instance.keyword("disk_template", DiskTemplate::from_name)?,

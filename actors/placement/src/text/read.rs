@@ -148,6 +148,7 @@ fn read_node(
         n_own_cpus: fields.count(13, "processors of the system", Some(1))?,
         cpu_speed: fields.number(14, "processor speed", Some(1.0))?,
         is_kvm: false,
+        devices: Default::default(),
         name,
     })
 }
@@ -185,6 +186,7 @@ fn read_instance(
         status: fields.keyword(4, "status", InstanceStatus::from_name)?,
         auto_balance: fields.flag(5, "auto-balance", None)?,
         is_pinned: false,
+        constraints: Default::default(),
         primary,
         secondary,
         template,

@@ -4,7 +4,7 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::forecast::{Obstacle, Scenario};
 use gantry_model::opcodes::OpCode;
 
@@ -31,6 +31,14 @@ pub(super) fn no_node_obstacle() -> Obstacle {
 /// Returns the obstacle for a job that failed with `fault`.
 pub(super) fn failed_job_obstacle(fault: &Fault) -> Obstacle {
     match fault.code {
+        FaultCode::InsufficientResources
+            if fault.detail.as_deref() == Some(&FaultDetail::NoPciDevice) =>
+        {
+            obstacle(
+                "the remaining nodes have too few free PCI devices",
+                "add a device of another node with `gantry pci modify`",
+            )
+        }
         FaultCode::InsufficientResources => obstacle(
             "the remaining nodes have too little free memory",
             "balance the group with `hbal -L -X`, lower minmem, or add a node",

@@ -11,7 +11,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::forecast::{Forecast, Scenario, StoppedInstance};
 use gantry_model::ids::NodeUuid;
-use gantry_model::names::NodeName;
+use gantry_model::names::{NodeName, PciPoolName};
 use gantry_model::opcodes::{InstanceFailover, NodeSetParams, SHUTDOWN_TIMEOUT};
 use gantry_model::units::Millis;
 use tokio::time::Instant;
@@ -187,7 +187,7 @@ fn primary_node(state: &ClusterState, stopped: &StoppedInstance) -> Option<NodeN
 }
 
 /// Marks the failed nodes offline and fails the instances over, the largest first. Instances
-/// without a secondary go to the node with the most free memory.
+/// without a secondary go to the node with the most free memory, among those with their devices.
 async fn act_as_operator(
     sim: &mut SimulatedCluster,
     real: &ClusterState,
@@ -235,10 +235,21 @@ async fn act_as_operator(
     });
     let mut ops = Vec::new();
     let mut tried = Vec::new();
+    let mut taken_devices = BTreeMap::<(NodeUuid, PciPoolName), usize>::new();
     for (instance, stopped) in instances {
         let group = real.group_of(instance.primary);
         let in_group = free.iter().filter(|(node, _)| real.group_of(**node) == group);
-        let emptiest = in_group.max_by_key(|(_, free)| **free).map(|(node, _)| *node);
+        let demand = real.pci_demand(instance);
+        let has_devices = |node: NodeUuid| {
+            demand.iter().all(|(pool, n_needed)| {
+                let n_present =
+                    current.pci_devices_on(node).filter(|(own, _)| *own == pool).count();
+                let n_taken = taken_devices.get(&(node, pool.clone())).copied().unwrap_or(0);
+                current.count_used_pci_devices(pool, node, None) + n_taken + n_needed <= n_present
+            })
+        };
+        let emptiest = in_group.max_by_key(|(node, free)| (has_devices(**node), **free));
+        let emptiest = emptiest.map(|(node, _)| *node);
         let Some(target) =
             instance.standby_node().or(emptiest).and_then(|node| real.nodes.get(&node))
         else {
@@ -246,6 +257,9 @@ async fn act_as_operator(
             continue;
         };
         free.entry(target.uuid).and_modify(|free| *free -= memory(instance));
+        for (pool, n_needed) in demand {
+            *taken_devices.entry((target.uuid, pool)).or_default() += n_needed;
+        }
         ops.push(failover(instance, &target.name).into());
         tried.push((stopped, target.name.clone()));
     }

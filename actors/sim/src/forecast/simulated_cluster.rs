@@ -9,10 +9,12 @@ use gantry_engine::state::{Applied, ClusterState, Command, InitCluster, STATE_LE
 use gantry_link::sim::SimConfig;
 use gantry_model::config::async_replica::AsyncReplica;
 use gantry_model::config::job_filters::JobFilter;
+use gantry_model::config::pci::{PciPool, PciPoolKind};
 use gantry_model::config::{
-    AdminState, Cluster, DiskTemplate, Instance, Node, NodeChange, NodeGroup, NodeOverrides,
+    AdminState, Cluster, DiskTemplate, Instance, InstanceSettings, Node, NodeChange, NodeGroup,
+    NodeOverrides,
 };
-use gantry_model::deltas::ConfigDelta;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::forecast::Scenario;
 use gantry_model::ids::NodeUuid;
@@ -193,6 +195,7 @@ impl SimulatedCluster {
             let change = NodeChange::from_role(node.role()).into();
             deltas.push(ConfigDelta::NodeChange { node: node.uuid, expected: None, change });
         }
+        deltas.extend(copy_constraints(state, real, &simulated));
         let copy_filter = |filter: &Arc<JobFilter>| JobFilter {
             watermark: simulated.last_job,
             ..JobFilter::clone(filter)
@@ -360,4 +363,28 @@ fn create_opcode(real: &ClusterState, instance: &Instance, scenario: &Scenario) 
         ignore_ipolicy: true,
         ..InstanceCreate::new(instance.name.clone(), template)
     }
+}
+
+/// Copies what restricts the nodes of instances. The copies have no NICs, so they take their
+/// virtual functions as whole devices.
+fn copy_constraints(
+    real: &ClusterState,
+    cluster: &Cluster,
+    simulated: &ClusterState,
+) -> Vec<ConfigDelta> {
+    let pools = cluster.pci_pools.iter().map(|(name, pool)| {
+        let pool = PciPool { kind: PciPoolKind::Devices, ..pool.clone() };
+        ConfigDelta::PciPool { name: name.clone(), pool: Some(pool) }
+    });
+    let instances = simulated.instances.values().filter_map(|copy| {
+        let original = real.instance_by_name(&copy.name)?;
+        let demand = real.pci_demand(original).into_iter();
+        let settings = InstanceSettings {
+            pci_devices: demand.flat_map(|(pool, count)| vec![pool; count]).collect(),
+            ..InstanceSettings::default()
+        };
+        let change = (!settings.is_default()).then(|| InstanceChange::Settings(settings.into()))?;
+        Some(ConfigDelta::InstanceChange { instance: copy.uuid, expected: None, change })
+    });
+    pools.chain(instances).collect()
 }

@@ -4,7 +4,7 @@ use clap::{Arg, ArgMatches, Command};
 use gantry_model::config::{InstanceSettings, SettingChanges};
 
 /// The name of each setting, and the word for its value in the help.
-const SETTINGS: [(&str, &str); 14] = [
+const SETTINGS: [(&str, &str); 15] = [
     ("project", "PROJECT"),
     ("protected", "yes|no"),
     ("notes", "TEXT"),
@@ -19,6 +19,7 @@ const SETTINGS: [(&str, &str); 14] = [
     ("limit_disk_write_iops", "NUMBER"),
     ("limit_net_in", "RATE"),
     ("limit_net_out", "RATE"),
+    ("pci_devices", "POOL,..."),
 ];
 
 /// Options that control how an instance is operated.

@@ -46,6 +46,8 @@ const COLUMNS: &[Column<Row>] = &[
     column!("max_disk", "MaxDisk", Unit, |row| row.limit(QuotaKind::Disk)),
     column!("snapshots", "Snapshots", Number, |row| row.used(QuotaKind::Snapshots)),
     column!("max_snapshots", "MaxSnapshots", Number, |row| row.limit(QuotaKind::Snapshots)),
+    column!("pci_devices", "PciDevices", Number, |row| row.used(QuotaKind::PciDevices)),
+    column!("max_pci_devices", "MaxPciDevices", Number, |row| row.limit(QuotaKind::PciDevices)),
     column!("networks", "Networks", Other, |row| Cell::Value(json!(row.project.networks))),
     column!("images", "Images", Other, |row| Cell::Value(json!(row.project.images))),
     column!("disk_template", "Template", Text, |row| {

@@ -44,6 +44,10 @@ pub(super) struct SettingsArgs {
     #[arg(long, value_name = "NUMBER", value_parser = or_none(u64::from_str),
         help_heading = "Quota")]
     max_snapshots: Option<OrNone<u64>>,
+    /// Most PCI devices and virtual functions of all instances, or none
+    #[arg(long, value_name = "NUMBER", value_parser = or_none(u64::from_str),
+        help_heading = "Quota")]
+    max_pci_devices: Option<OrNone<u64>>,
 }
 
 impl SettingsArgs {
@@ -59,6 +63,7 @@ impl SettingsArgs {
             limit(QuotaKind::Memory, self.max_memory),
             limit(QuotaKind::Disk, self.max_disk),
             limit(QuotaKind::Snapshots, self.max_snapshots),
+            limit(QuotaKind::PciDevices, self.max_pci_devices),
         ];
         let given = changes.into_iter().flatten();
         given.map(|change| AccountChange::ChangeProject(project.clone(), change)).collect()

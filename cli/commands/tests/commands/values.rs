@@ -174,6 +174,8 @@ fn key_templates(option: &str) -> Vec<String> {
         }
         "enabled-data-collectors" | "data-collector-interval" => texts(&["lv={}", "{}=1"]),
         "option" => texts(&["ForwardAgent={}"]),
+        "device" | "add-device" | "remove-device" => texts(&["node1={}"]),
+        "virtual-functions-of" | "add-virtual-functions-of" => texts(&["node1={}"]),
         "ext-params" => texts(&["provider={}"]),
         "default-iallocator-params" => texts(&["key={}"]),
         "ipolicy-bounds-specs" => texts(&["min:cpu-count={}/max:cpu-count=1"]),

@@ -14,7 +14,7 @@ pub fn keys() -> Vec<&'static str> {
     NicRequest::OPTIONS.iter().map(|option| option.key).collect()
 }
 
-const MODES: &str = "one of bridged, routed, openvswitch, user, default";
+const MODES: &str = "one of bridged, routed, openvswitch, user, sriov, default";
 
 /// One `--net` option.
 #[derive(Clone, Debug, PartialEq, Eq)]

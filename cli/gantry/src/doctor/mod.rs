@@ -11,6 +11,7 @@ mod disks;
 mod limits;
 mod modules;
 mod networks;
+mod pci;
 mod programs;
 
 use std::path::{Path, PathBuf};
@@ -102,6 +103,7 @@ pub(crate) async fn run_checks(host: &Host, report: &mut (dyn FnMut(Finding) + S
     report(modules::check_rate_limits(host).await);
     report(programs::check_secure_boot(host));
     report(devices::check_cgroup(host));
+    report(pci::check_passthrough(host).await);
     let daemon = daemon::DaemonProbe::connect(host).await;
     let limits = Limits::read(daemon.pid());
     report(limits.check_open_files());

@@ -22,6 +22,9 @@ pub(super) struct Module {
 pub(super) const CONNTRACK_BRIDGE: Module =
     Module { name: "nf_conntrack_bridge", option: "CONFIG_NF_CONNTRACK_BRIDGE" };
 
+/// The driver that gives PCI devices to guests.
+pub(super) const VFIO_PCI: Module = Module { name: "vfio-pci", option: "CONFIG_VFIO_PCI" };
+
 const RATE_LIMITS: [Module; 4] = [
     Module { name: "sch_tbf", option: "CONFIG_NET_SCH_TBF" },
     Module { name: "sch_ingress", option: "CONFIG_NET_SCH_INGRESS" },
@@ -52,7 +55,7 @@ pub(super) async fn find_missing(host: &Host, modules: &[Module]) -> Vec<&'stati
     let is_available = |Module { name, option }: &Module| {
         let file = format!("/{name}.ko");
         let built_in = format!("{option}=y");
-        host.has_file(&format!("/sys/module/{name}"))
+        host.has_file(&format!("/sys/module/{}", name.replace('-', "_")))
             || index.iter().any(|list| list.contains(&file))
             || config.lines().any(|line| line == built_in)
     };

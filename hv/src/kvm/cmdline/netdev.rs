@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::devices::{boot_index, n_disk_slots};
 use super::machine::{device_address, placed_machine};
+use super::pci::with_virtual_function;
 use super::{LaunchPlan, device_id, invalid};
 use crate::error::HvError;
 
@@ -23,6 +24,8 @@ pub enum NetdevBackend {
     /// QEMU's user-mode networking: the guest can open connections as a user of the node, but is
     /// not reachable itself.
     User,
+    /// None: the NIC is a virtual function of one of the node's cards.
+    VirtualFunction,
     /// A tap interface on the node.
     Tap {
         /// Whether the kernel moves the packets (vhost-net).
@@ -108,6 +111,10 @@ pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command 
     let mut nics: Vec<_> = nics_with_positions(plan.spec).zip(plan.netdevs).collect();
     nics.sort_by_key(|((position, _), _)| *position);
     for ((position, nic), backend) in nics {
+        if *backend == NetdevBackend::VirtualFunction {
+            command = with_virtual_function(command, plan, &machine, nic);
+            continue;
+        }
         command = command
             .args(["-netdev", &netdev_option(plan.params, nic, *backend, position)])
             .args(["-device", &nic_device(plan.params, &machine, nic, *backend)]);
@@ -158,7 +165,9 @@ pub(crate) fn netdev_option(
     let queues = n_queues(params);
     let vhost = match backend {
         // An otherwise empty hub acts like an unplugged cable.
-        NetdevBackend::Unconnected => return format!("hubport,id=net-{id},hubid={position}"),
+        NetdevBackend::Unconnected | NetdevBackend::VirtualFunction => {
+            return format!("hubport,id=net-{id},hubid={position}");
+        }
         NetdevBackend::User => return format!("user,id=net-{id}"),
         NetdevBackend::Tap { vhost } => vhost,
     };

@@ -36,7 +36,7 @@ fn nic(mac: &str) -> Nic {
     Nic::new(NicUuid(Uuid::from_u128(0x41c0_0000 << 96)), mac.parse().expect("valid"))
 }
 
-fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
+pub(crate) fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
     GuestSpec {
         instance: InstanceUuid(Uuid::from_u128(7)),
         name: InstanceName::new("web1.example").expect("a name"),
@@ -57,6 +57,8 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         cpu_level: 0,
         cloud_init: None,
         host_key_seed: Default::default(),
+        pci_devices: Vec::new(),
+        pci_pools: Default::default(),
         metadata: None,
     }
 }
@@ -76,7 +78,8 @@ fn command_line(spec: &GuestSpec) -> String {
     let disks = &disks;
     let netdevs = &cables;
     let display = &display;
-    command(&LaunchPlan { spec, params, disks, netdevs, display, dir: &dir, accelerator }).line()
+    command(&LaunchPlan { spec, params, disks, netdevs, pci: &[], display, dir: &dir, accelerator })
+        .line()
 }
 
 fn check_error(spec: &GuestSpec) -> String {
@@ -396,7 +399,8 @@ fn tap_queues_and_vnet_hdr_follow_the_parameters() {
         let disks = &[];
         let netdevs = &cables;
         let dir = &dir;
-        command(&LaunchPlan { spec, params, disks, netdevs, display, dir, accelerator }).line()
+        command(&LaunchPlan { spec, params, disks, netdevs, pci: &[], display, dir, accelerator })
+            .line()
     };
     assert_contains_all(
         &line(&spec),

@@ -32,6 +32,8 @@ fn record(n: u128) -> GuestRecord {
         cpu_level: 0,
         cloud_init: None,
         host_key_seed: Default::default(),
+        pci_devices: Vec::new(),
+        pci_pools: Default::default(),
         metadata: None,
     };
     GuestRecord {
@@ -46,6 +48,7 @@ fn record(n: u128) -> GuestRecord {
         isolation: Default::default(),
         has_iothread: false,
         lacks_certificates: false,
+        pci: Vec::new(),
     }
 }
 

@@ -72,7 +72,11 @@ fn check_hotpluggable(record: &GuestRecord, device: DeviceId) -> Result<(), HvEr
     let params = kvm_params(spec)?;
     let is_disk = matches!(device, DeviceId::Disk(_));
     let on_pci = !is_disk || params.disk_type == DiskType::Paravirtual;
-    let reason = if is_disk && params.disk_type == DiskType::Ide {
+    let is_virtual_function =
+        |nic: &Nic| DeviceId::Nic(nic.uuid) == device && nic.pci_pool().is_some();
+    let reason = if spec.nics.iter().any(is_virtual_function) {
+        "with mode=sriov"
+    } else if is_disk && params.disk_type == DiskType::Ide {
         "with disk_type=ide"
     } else if !is_disk && params.nic_type == NicType::Ne2kIsa {
         "with nic_type=ne2k_isa"
@@ -268,6 +272,9 @@ impl KvmHypervisor {
             .backends
             .pop()
             .unwrap_or(NetdevBackend::Unconnected);
+        if netdev_kind == NetdevBackend::VirtualFunction {
+            return Err(HvError::NoHotplug { reason: "with mode=sriov".to_owned() });
+        }
         self.check_rate_limits(spec, &[netdev_kind])?;
         self.nic_setup().create_tap(&guest.record(), params, nic_idx, nic, netdev_kind).await?;
         let position = spec.machine.devices.nics[&nic.uuid].attachment.position as usize;

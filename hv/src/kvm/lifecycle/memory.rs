@@ -121,6 +121,10 @@ impl KvmHypervisor {
                     format!("1 MiB to {memory_max}, which is all that the running guest has");
                 return Err(invalid("memory", wanted, &accepted));
             }
+            if wanted != memory_max && guest.record().spec.has_host_devices() {
+                let accepted = format!("{memory_max}, because PCI devices lock all of it");
+                return Err(invalid("memory", wanted, &accepted));
+            }
             let before = target_memory(&guest.record().spec);
             self.set_balloon_target(guest, wanted).await?;
             let has = query_actual_memory(guest).await?;

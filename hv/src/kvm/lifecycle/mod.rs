@@ -7,6 +7,7 @@ pub(crate) mod hotplug;
 pub(crate) mod iothread;
 pub(crate) mod machine_check;
 pub(crate) mod memory;
+mod pci;
 pub(crate) mod pinning;
 mod ports;
 pub(crate) mod probe;

@@ -65,8 +65,12 @@ impl KvmHypervisor {
         if !spec.limits.limits_network() {
             return Ok(());
         }
+        let rate = spec.limits.net_in_bytes.max(spec.limits.net_out_bytes);
+        if backends.contains(&NetdevBackend::VirtualFunction) {
+            let accepted = "none, because the packets of a virtual function bypass the node";
+            return Err(invalid("limit_net_in or limit_net_out", rate, accepted));
+        }
         if backends.contains(&NetdevBackend::User) {
-            let rate = spec.limits.net_in_bytes.max(spec.limits.net_out_bytes);
             let accepted = "none, because the guest has user mode networking";
             return Err(invalid("limit_net_in or limit_net_out", rate, accepted));
         }

@@ -63,6 +63,9 @@ pub struct GuestRecord {
     pub has_iothread: bool,
     /// Whether secure boot lacked Microsoft's certificates of 2023 when the guest got here.
     pub lacks_certificates: bool,
+    /// The devices of the node that the guest has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pci: Vec<crate::pci::PciAssignment>,
 }
 
 /// The state of operations on a running guest's disks. Each is recorded before QEMU is told.

@@ -63,6 +63,7 @@ impl KvmHypervisor {
             let prepare = move |_: &RunDir| prepare_store(&spec, kvm_params(&spec)?, &disks);
             record.notes.extend(self.in_run_dir(&dir, prepare).await?);
         }
+        let record = self.claim_devices(&dir, record).await?;
         let error = match self
             .launch(&dir, &record, prepared.host_resources(Routes::AtLaunch))
             .await
@@ -138,6 +139,7 @@ impl KvmHypervisor {
         self.check_machine(program.path(), probed.accelerator, spec, params).await?;
         let mut nic_plan = self.nic_setup().plan(&spec.nics, 0, params).await?;
         self.check_rate_limits(spec, &nic_plan.backends)?;
+        self.check_devices(spec).await?;
         let display = self.resolve_display(spec, params).await?;
         nic_plan.notes.extend(open_display_warning(params, &display));
         if params.hyperv && probed.accelerator != Accelerator::Kvm {
@@ -216,14 +218,17 @@ impl KvmHypervisor {
         super::display::check_port_is_free(spec, display)?;
         self.nic_setup().create_taps(record, params, netdevs, routes).await?;
         self.start_tpm(dir, record, disks).await?;
+        self.prepare_devices(dir, record).await?;
         let accelerator = record.accelerator;
-        let plan = LaunchPlan { spec, params, disks, netdevs, display, dir, accelerator };
+        let pci = &record.pci;
+        let plan = LaunchPlan { spec, params, disks, netdevs, pci, display, dir, accelerator };
         let mut command = command(&plan).args(run_as.iter().cloned()).timeout(LAUNCH_TIMEOUT);
         if record.incoming {
             command =
                 command.arg("-incoming").arg(format!("unix:{}", dir.incoming_socket().display()));
         }
         command = command.args(incoming_options(channels));
+        let command = self.with_locked_memory(command, record)?;
         let command = self.config.scopes.wrap(command, record, "guest");
         let command = command.env(MARKER_ENV_VAR, record.marker.to_string());
         match self.config.runner.run(command).await {
@@ -336,6 +341,7 @@ impl KvmHypervisor {
         if let Ok(Some(record)) = self.in_run_dir(dir, RunDir::read_record).await {
             crate::kvm::sandbox::scope::clean_up_after_exit(&*self.config.blocking, dir, &record)
                 .await?;
+            self.release_devices(dir, &record).await?;
         }
         self.nic_setup().remove_taps(&spec.nics).await?;
         let epoch = spec.epoch;
@@ -408,6 +414,7 @@ impl PreparedStart {
             disk_ops: crate::kvm::DiskOperations::default(),
             has_iothread: self.preflight.has_iothread,
             lacks_certificates: self.lacks_certificates,
+            pci: Vec::new(),
         }
     }
 

@@ -76,6 +76,9 @@ impl NicSetup<'_> {
                     NetdevBackend::Unconnected
                 }
                 (Some(mode), _) if mode.link_kind() == LinkKind::None => NetdevBackend::User,
+                (Some(mode), _) if mode.link_kind() == LinkKind::PciPool => {
+                    NetdevBackend::VirtualFunction
+                }
                 // User mode networking would put the guest into the node's own network.
                 (Some(mode), Some(reason)) if nix::unistd::geteuid().is_root() => {
                     return Err(invalid(

@@ -96,16 +96,21 @@ impl GuestScopes {
                     .args(["--property", UNLIMITED_TASKS, "--property", STOP_ORDER, "--"])
             }
         };
-        let mut wrapped = outer
-            .arg(command.program())
-            .args(command.arguments().iter().cloned())
-            .cwd(command.directory())
-            .timeout(command.get_timeout());
-        for (name, value) in command.environment() {
-            wrapped = wrapped.env(name, value);
-        }
-        wrapped
+        run_through(outer, &command)
     }
+}
+
+/// Appends `command` to a program that executes its arguments.
+pub(crate) fn run_through(outer: Command, command: &Command) -> Command {
+    let mut wrapped = outer
+        .arg(command.program())
+        .args(command.arguments().iter().cloned())
+        .cwd(command.directory())
+        .timeout(command.get_timeout());
+    for (name, value) in command.environment() {
+        wrapped = wrapped.env(name, value);
+    }
+    wrapped
 }
 
 fn cgroup(record: &GuestRecord) -> Cgroup {
@@ -174,6 +179,8 @@ mod tests {
             cpu_level: 0,
             cloud_init: None,
             host_key_seed: Default::default(),
+            pci_devices: Vec::new(),
+            pci_pools: Default::default(),
             metadata: None,
         };
         let record = GuestRecord {
@@ -188,6 +195,7 @@ mod tests {
             disk_ops: Default::default(),
             has_iothread: false,
             lacks_certificates: false,
+            pci: Vec::new(),
         };
         scopes.wrap(qemu(), &record, "guest")
     }

@@ -9,7 +9,7 @@ use crate::machine::Machine;
 /// Why a key is lost, by its name without a number. Values are never shown, because those of
 /// cloud-init and `args` may be secret.
 const LOSSES: &[(&[&str], &str)] = &[
-    (&["hostpci"], "a PCI device of the host"),
+    (&["hostpci"], "a PCI device of the host; `gantry pci create` makes a pool for it"),
     (&["usb"], "a USB device of the host"),
     (&["serial", "parallel"], "an instance has one serial port, for its console"),
     (&["unused"], "a disk that is not attached, and its DATA IS NOT COPIED"),

@@ -49,6 +49,8 @@ const NAMES: &[(&str, &str)] = &[
     ("os", "operating system"),
     ("osparams", "OS parameter"),
     ("osparams_private", "private OS parameter"),
+    ("pci_devices", "PCI devices"),
+    ("pci_pools", "pool"),
     ("primary", "node"),
     ("rule_sets", "rule set"),
     ("secondary", "secondary node"),

@@ -89,6 +89,7 @@ const NOUNS: &[&str] = &[
     "node",
     "notification",
     "os",
+    "pci",
     "project",
     "repository",
     "storage",

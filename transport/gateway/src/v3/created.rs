@@ -53,6 +53,7 @@ fn collection_of(object: &ObjectRef) -> Option<(Kind, &'static str)> {
         ObjectRef::Group(_) => (Kind::Group, "groups"),
         ObjectRef::Network(_) => (Kind::Network, "networks"),
         ObjectRef::RuleSet(_) => (Kind::RuleSet, "firewall"),
+        ObjectRef::PciPool(_) => (Kind::PciPool, "pci-pools"),
         ObjectRef::Image(_) => (Kind::Image, "images"),
         ObjectRef::Repository(_) => (Kind::Repository, "repositories"),
         ObjectRef::Receiver(_) => (Kind::Receiver, "notifications/receivers"),

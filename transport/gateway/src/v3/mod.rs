@@ -25,6 +25,7 @@ pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod notifications;
 pub(crate) mod openapi;
+pub(crate) mod pci;
 pub(crate) mod projects;
 pub(crate) mod replicas;
 pub(crate) mod repositories;

@@ -63,6 +63,7 @@ pub(crate) fn kind_in_path(path: &str) -> Option<&'static str> {
         "group" => "group",
         "network" => "network",
         "rule_set" => "rule set",
+        "pool" => "pool",
         "image" => "image",
         "repository" => "repository",
         "receiver" => "receiver",

@@ -113,8 +113,12 @@ pub fn connect(
         api::LinkMode::Bridged => NicMode::Bridged,
         api::LinkMode::Routed => NicMode::Routed,
         api::LinkMode::Openvswitch => NicMode::Openvswitch,
+        api::LinkMode::Sriov => NicMode::Sriov,
         api::LinkMode::Private | api::LinkMode::User => {
-            return Err(InputError::new("/mode", "it must be bridged, routed or openvswitch"));
+            return Err(InputError::new(
+                "/mode",
+                "it must be bridged, routed, openvswitch or sriov",
+            ));
         }
     };
     Ok(NetworkConnect {
@@ -137,5 +141,6 @@ pub fn to_link_mode(mode: NicMode) -> api::LinkMode {
         NicMode::Openvswitch => api::LinkMode::Openvswitch,
         NicMode::Private => api::LinkMode::Private,
         NicMode::User => api::LinkMode::User,
+        NicMode::Sriov => api::LinkMode::Sriov,
     }
 }

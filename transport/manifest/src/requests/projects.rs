@@ -30,6 +30,7 @@ pub fn update(
         (QuotaKind::Memory, quota.memory_mib),
         (QuotaKind::Disk, quota.disk_mib),
         (QuotaKind::Snapshots, quota.snapshots),
+        (QuotaKind::PciDevices, quota.pci_devices),
     ] {
         changes.extend(limit.map(|limit| ProjectChange::Limit(kind, limit)));
     }
@@ -79,6 +80,7 @@ pub fn to_quota(quota: &Quota) -> api::Quota {
         memory_mib: limit(QuotaKind::Memory),
         disk_mib: limit(QuotaKind::Disk),
         snapshots: limit(QuotaKind::Snapshots),
+        pci_devices: limit(QuotaKind::PciDevices),
     }
 }
 
@@ -91,5 +93,6 @@ pub fn to_resources(used: Resources) -> api::Resources {
         memory_mib: used.get(QuotaKind::Memory),
         disk_mib: used.get(QuotaKind::Disk),
         snapshots: used.get(QuotaKind::Snapshots),
+        pci_devices: used.get(QuotaKind::PciDevices),
     }
 }

@@ -24,6 +24,16 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
     column!("project", "Project", Text, "Project", |_, _, instance| {
         instance.settings.project.as_ref().map_or(Cell::Unavailable, |name| text(name.as_str()))
     }),
+    column!("pci_devices", "PciDevices", Other, "Pool of each PCI device", |_, _, instance| {
+        Cell::Value(json!(instance.settings.pci_devices))
+    }),
+    column!(
+        "pci_demand",
+        "PciDemand",
+        Other,
+        "Number of devices that it needs from each pool, including virtual functions",
+        |state, _, instance| Cell::Value(json!(state.pci_demand(instance)))
+    ),
     column!("notes", "Notes", Text, "Notes, with spaces for line feeds", |_, _, instance| text(
         instance.settings.notes.replace('\n', " ")
     )),

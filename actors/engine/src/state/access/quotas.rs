@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use gantry_model::accounts::{QuotaClaim, QuotaKind, Resources};
+use gantry_model::config::Instance;
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::ProjectName;
@@ -33,7 +34,7 @@ impl ClusterState {
             let project = instance.settings.project.clone()?;
             let deleted =
                 state.deleted_disks_in(&project).filter(|(owner, _)| *owner == instance.uuid);
-            let own = Resources::of(self.cluster.as_ref()?, instance);
+            let own = state.resources_of(instance);
             let resources = deleted.map(|(_, size)| size).chain([own]).sum();
             Some(QuotaClaim { project, instance: instance.uuid, resources })
         });
@@ -70,12 +71,16 @@ impl ClusterState {
         Ok(())
     }
 
+    fn resources_of(&self, instance: &Instance) -> Resources {
+        let defaults = self.defaults_on(instance.primary);
+        defaults.map(|defaults| Resources::of(defaults, instance)).unwrap_or_default()
+    }
+
     fn describe_share_of_bin(&self, project: &ProjectName, kind: QuotaKind) -> String {
-        let Some(cluster) = &self.cluster else { return String::new() };
         let instances = self.instances_in_project(project).into_iter();
         let instances = instances.filter(|instance| instance.deleted.is_some());
         let disks = self.deleted_disks_in(project).map(|(_, size)| size);
-        let in_bin: Resources = instances.map(|one| Resources::of(cluster, one)).chain(disks).sum();
+        let in_bin: Resources = instances.map(|one| self.resources_of(one)).chain(disks).sum();
         match in_bin.get(kind) {
             0 => String::new(),
             amount => format!("; purging its part of the bin would free {amount}"),
@@ -94,9 +99,8 @@ impl ClusterState {
 
     fn usage_by_instance(&self, project: &ProjectName) -> BTreeMap<InstanceUuid, Resources> {
         let mut usage = BTreeMap::<InstanceUuid, Resources>::new();
-        let Some(cluster) = &self.cluster else { return usage };
         for instance in self.instances_in_project(project) {
-            usage.insert(instance.uuid, Resources::of(cluster, instance));
+            usage.insert(instance.uuid, self.resources_of(instance));
         }
         for (owner, size) in self.deleted_disks_in(project) {
             let counted = usage.entry(owner).or_default();

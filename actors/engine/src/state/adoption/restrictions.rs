@@ -129,6 +129,7 @@ impl ClusterState {
             ConfigDelta::Acme(_) => forbid("a certificate from ACME"),
             ConfigDelta::Image(_) => forbid("stored images"),
             ConfigDelta::RuleSet { .. } => forbid("firewall rules"),
+            ConfigDelta::PciPool { .. } => forbid("pools of PCI devices"),
             ConfigDelta::ClusterSet { cluster, .. } => {
                 let is_renamed = self.cluster.as_ref().is_some_and(|old| old.name != cluster.name);
                 forbid_if(is_renamed, "another name")?;

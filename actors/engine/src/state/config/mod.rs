@@ -99,6 +99,7 @@ impl ClusterState {
             ConfigDelta::Acme(change) => self.change_acme(change, at),
             ConfigDelta::Image(change) => self.change_images(change),
             ConfigDelta::RuleSet { name, rules } => self.set_rule_set(name, rules.as_deref()),
+            ConfigDelta::PciPool { name, pool } => self.set_pci_pool(name, pool.as_ref()),
             ConfigDelta::Repository(change) => self.change_repositories(change),
             ConfigDelta::OsPrivate { os, parameters } => self.set_os_private(os, parameters),
             ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
@@ -193,6 +194,7 @@ impl ClusterState {
         self.fence_secrets.remove(&uuid);
         self.remove_tokens(|token| token.node == uuid);
         self.forget_image_copies(uuid);
+        self.forget_pci_devices(uuid);
         self.clear_pending_renewal(uuid);
         self.revoke(uuid.into());
         Ok(())
@@ -543,10 +545,19 @@ impl ClusterState {
 
 /// Replaces the cluster's settings and keeps its other fields.
 fn replace_settings(current: &mut Cluster, new: &Cluster) {
-    let Cluster { uuid, ctime, serial, tags, ca_certificate, images, rule_sets, .. } =
+    let Cluster { uuid, ctime, serial, tags, ca_certificate, images, rule_sets, pci_pools, .. } =
         current.clone();
-    *current =
-        Cluster { uuid, ctime, serial, tags, ca_certificate, images, rule_sets, ..new.clone() };
+    *current = Cluster {
+        uuid,
+        ctime,
+        serial,
+        tags,
+        ca_certificate,
+        images,
+        rule_sets,
+        pci_pools,
+        ..new.clone()
+    };
 }
 
 fn apply_cluster_change(cluster: &mut Cluster, change: &ClusterChange, at: Timestamp) {

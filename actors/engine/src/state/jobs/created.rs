@@ -78,6 +78,7 @@ fn stored_object(delta: &ConfigDelta) -> Option<(ObjectRef, Option<Uuid>)> {
             (ObjectRef::Image(new.name.clone()), Some(new.uuid.0))
         }
         ConfigDelta::RuleSet { name, rules: Some(_) } => (ObjectRef::RuleSet(name.clone()), None),
+        ConfigDelta::PciPool { name, pool: Some(_) } => (ObjectRef::PciPool(name.clone()), None),
         ConfigDelta::Repository(RepositoryChange::Set(new)) => {
             (ObjectRef::Repository(new.name.clone()), None)
         }

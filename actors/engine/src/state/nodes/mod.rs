@@ -4,4 +4,5 @@ pub(crate) mod fencing;
 pub(super) mod groups;
 pub(super) mod membership;
 pub mod memory;
+mod pci;
 pub(super) mod pool;

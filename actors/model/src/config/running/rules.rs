@@ -46,7 +46,7 @@ field_rules! {
     // without it they are pending.
     GuestSpec {
         current: [instance, name, epoch, network_port, tags, uid_pool, networks, metadata,
-            host_key_seed],
+            host_key_seed, pci_pools],
         internal: [machine, dimms, balloon, cpu_level],
     }
     Volume {
@@ -152,9 +152,11 @@ impl GuestSpec {
     ///
     /// Returns `None` if the guest has a hypervisor or a disk that is not configured, or a NIC, a
     /// display, or a file or device of its node that is neither configured nor among `grants`.
+    /// A guest with PCI devices of its node never migrates.
     #[must_use]
     pub fn for_migration(&self, configured: &Self, grants: &Grants) -> Option<Self> {
         if self.hvparams.kind() != configured.hvparams.kind()
+            || self.has_host_devices()
             || !uses_only_allowed_resources(&self.hvparams, &configured.hvparams, grants)
         {
             return None;
@@ -250,7 +252,11 @@ fn take_host_params(running: &mut HvParams, configured: &HvParams) {
 /// Connects the NIC as the target node's group does, unless that link is meant for a network or an
 /// address that the guest does not have yet.
 fn take_link(running: &mut Nic, configured: &Nic) {
-    if running.network == configured.network && running.addresses().eq(configured.addresses()) {
+    // A virtual function would be another device for the guest.
+    if running.network == configured.network
+        && running.addresses().eq(configured.addresses())
+        && configured.pci_pool().is_none()
+    {
         running.nicparams.clone_from(&configured.nicparams);
     }
 }

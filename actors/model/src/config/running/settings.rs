@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::Grants;
 use super::rules::{FieldRules, may_differ, parameter_waits_for_restart};
-use crate::config::{GuestSpec, Nic, Volume};
+use crate::config::{GuestSpec, Nic, NicMode, Volume};
 use crate::ids::{DiskUuid, NicUuid};
 use crate::params::{CDROM_PARAMS, HvParams, HypervisorKind};
 
@@ -93,6 +93,15 @@ impl GuestSettings {
     #[must_use]
     pub fn sets_parameter(&self, name: &str) -> bool {
         self.guest.to_map().contains_key(format!("hv/{name}").as_str())
+    }
+
+    /// Whether the guest has PCI devices from a pool.
+    #[must_use]
+    pub fn has_host_devices(&self) -> bool {
+        let is_virtual_function = |(_, nic): &(Uuid, Values)| {
+            nic.to_map().get("nicparams.mode") == Some(&NicMode::Sriov.as_str())
+        };
+        self.guest.to_map().contains_key("pci_devices") || self.nics.iter().any(is_virtual_function)
     }
 
     /// Whether the guest has this medium, as a spec names it, in one of its CD drives.

@@ -71,6 +71,7 @@ fn check_os_hvparams(state: &ClusterState, old: &Cluster, new: &Cluster) -> Resu
 
 /// Checks the NICs without a network, which inherit the new mode and link unless they set them.
 fn check_nics(state: &ClusterState, defaults: &NicParams) -> Result<(), Fault> {
+    crate::pci::guests::check_link(state, defaults)?;
     if defaults.mode.features().filter.is_none() {
         firewall::check_loss_of_filter(state, "nicparams", defaults.mode, |_, nic| {
             nic.network.is_none() && nic.nicparams.mode.is_none()

@@ -125,6 +125,8 @@ fn probe_spec(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         cpu_level: 0,
         cloud_init: None,
         host_key_seed: Default::default(),
+        pci_devices: Vec::new(),
+        pci_pools: Default::default(),
         metadata: None,
         uid_pool: super::settings::apply(op, cluster).ok()?.settings.uid_pool,
         limits: Default::default(),

@@ -41,6 +41,12 @@ pub(super) fn plan_change(
             plan.old.name
         )));
     }
+    if requested < maxmem && report.settings.as_ref().is_some_and(|has| has.has_host_devices()) {
+        return Err(wrong_state(format!(
+            "runtime_mem: the PCI devices of instance {} lock all of its memory",
+            plan.old.name
+        )));
+    }
     if requested > used && !op.force {
         // Ask for more than any reservation, so that the instance's own reservation is ignored
         // while those of other instances still count.

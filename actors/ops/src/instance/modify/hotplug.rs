@@ -16,7 +16,7 @@ use gantry_model::rpc::calls::{Hotplug, InstanceHotplug, NodeCall};
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
 
-use super::settings::LIMITS;
+use super::settings::{LIMITS, PCI_DEVICES};
 use super::{Plan, disks_only_in};
 use crate::steps::{cdrom, guest};
 
@@ -47,7 +47,8 @@ pub(super) fn plan_changes(plan: &Plan, state: &ClusterState) -> Result<Vec<Hotp
     for disk in disks_only_in(&plan.old, &plan.new).filter(|_| !plan.switches_disks) {
         add("disk", disk.index as usize, Hotplug::RemoveDisk(plan.old.volume(disk, node)));
     }
-    for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
+    let is_plugged = |nic: &Nic, nics: &[Nic]| !is_in(nic, nics) && !plan.changes_virtual_functions;
+    for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| is_plugged(nic, &new.nics)) {
         add("nic", index, Hotplug::RemoveNic(nic.uuid));
     }
     // A guest that is about to get UEFI or a TPM would see the firmware disk as an ordinary disk.
@@ -57,7 +58,7 @@ pub(super) fn plan_changes(plan: &Plan, state: &ClusterState) -> Result<Vec<Hotp
         let stored = new.machine.devices.disks.get(&disk.uuid).cloned();
         add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node), stored));
     }
-    for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {
+    for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| is_plugged(nic, &old.nics)) {
         let variables = nic.network.and_then(|id| new.networks.get(&id)).cloned();
         let nic = nic.clone();
         let variables = variables.unwrap_or_default();
@@ -210,7 +211,9 @@ pub(super) fn changes_needing_restart(plan: &Plan, done: &[StepRecord]) -> Vec<S
             None => plan.old.beparams.vcpus.is_some(),
         },
         Some(("disk", index)) if has_other_mode(index) => true,
+        Some(("nic", _)) if plan.changes_virtual_functions => true,
         Some(("disk" | "nic", _)) => !plan.hotplugs,
+        None if name.as_str() == PCI_DEVICES => true,
         None if name.as_str() == LIMITS => !plan.hotplugs,
         _ => false,
     };

@@ -1,14 +1,19 @@
 //! Changes an instance's settings, and keeps the disks of a protected instance.
 
+use gantry_engine::state::ClusterState;
 use gantry_model::config::{AdminState, Cluster, Instance, SettingChanges};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::{DeviceAction, InstanceSetParams};
 
 use super::Plan;
 use crate::instance::settings::{check_disk_limits, check_supported, check_unprotected};
+use crate::steps::guest;
 
 /// The name under which the rate limits are touched, or wait for a restart.
 pub(super) const LIMITS: &str = "limits";
+
+/// The name under which the PCI devices wait for a restart.
+pub(super) const PCI_DEVICES: &str = "pci_devices";
 
 /// A detached disk has no protection, so detaching counts as removing. The old settings decide, so
 /// that one opcode cannot both end the protection and delete a disk.
@@ -34,6 +39,24 @@ pub(super) fn check_project(op: &InstanceSetParams, plan: &Plan) -> Result<(), F
     Ok(())
 }
 
+pub(super) fn changes_virtual_functions(state: &ClusterState, plan: &Plan) -> Result<bool, Fault> {
+    let defaults = guest::defaults(state, plan.new.primary)?;
+    let functions = |instance: &Instance| {
+        let nics = instance.nics.iter().map(|nic| defaults.fill_nic(nic));
+        Vec::from_iter(nics.filter(|nic| nic.pci_pool().is_some()))
+    };
+    Ok(functions(&plan.old) != functions(&plan.new))
+}
+
+/// Checks the pools only if the instance asks for other devices, so that it stays changeable while
+/// its node lacks one.
+pub(super) fn check_devices(state: &ClusterState, plan: &Plan) -> Result<(), Fault> {
+    if plan.changes_virtual_functions || plan.touches(PCI_DEVICES) {
+        crate::pci::guests::check_instance(state, &plan.new)?;
+    }
+    Ok(())
+}
+
 /// Reports and checks the new settings. Must follow the other changes, because the settings have to
 /// suit the new disk template and parameters.
 pub(super) fn plan_changes(
@@ -48,6 +71,9 @@ pub(super) fn plan_changes(
     if op.settings.iter().flat_map(SettingChanges::names).any(|name| name.starts_with("limit_")) {
         plan.touched.push(LIMITS.to_owned());
         check_disk_limits(&plan.new, &cluster.hvparams_of(&plan.new))?;
+    }
+    if plan.old.settings.pci_devices != plan.new.settings.pci_devices {
+        plan.touched.push(PCI_DEVICES.to_owned());
     }
     check_supported(&plan.new)
 }

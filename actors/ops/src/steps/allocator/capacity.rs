@@ -218,14 +218,17 @@ impl<'a> Capacity<'a> {
         Ok(with_space)
     }
 
-    /// The allocator counts each instance's `maxmem`. A job needs only `minmem` for a guest, and
-    /// nothing for an instance that stays stopped.
+    /// The allocator counts each instance's `maxmem`. A job needs only `minmem` for a guest
+    /// without PCI devices, and nothing for an instance that stays stopped.
     fn find_by_memory(
         &self,
         instance: &Instance,
         failures: &Failures,
     ) -> Result<(NodeIdx, Option<&'static str>), NoTarget> {
-        let (needed_mib, conflict) = if self.state.should_run(instance) {
+        let should_run = self.state.should_run(instance);
+        let (needed_mib, conflict) = if should_run && !self.state.pci_demand(instance).is_empty() {
+            return Err(NoTarget::HardLimit { reasons: describe(failures, FailMode::description) });
+        } else if should_run {
             (min_memory(self.state, instance).0, "it may get less than its maxmem")
         } else {
             (0, "the node has too little memory to start it")

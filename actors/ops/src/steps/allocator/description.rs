@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gantry_engine::memory::MemoryReservations;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::pci::PciDemand;
 use gantry_model::config::{
     AdminState, AllocPolicy, Cluster, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup,
 };
@@ -55,6 +56,10 @@ pub(super) fn describe_with_online<'a>(
             let speed = defaults.map(|defaults| defaults.node_parameters(&node.ndparams).cpu_speed);
             let spindles =
                 pool.filter(|_| state.has_exclusive_storage(node)).map(|pool| pool.spindles);
+            let devices = cluster.pci_pools.iter();
+            let devices =
+                devices.map(|(name, pool)| (name.to_string(), pool.devices_on(node.uuid).len()));
+            let devices = devices.collect();
             let node =
                 describe_node(node, group_of(node), info, promises.free_memory(node.uuid, info));
             described::Node {
@@ -65,6 +70,7 @@ pub(super) fn describe_with_online<'a>(
                 n_free_spindles: spindles
                     .map_or(node.n_free_spindles, |spindles| spindles.free.into()),
                 cpu_speed: speed.map_or(1.0, f64::from),
+                devices,
                 ..node
             }
         }
@@ -95,6 +101,7 @@ pub(super) fn describe_with_online<'a>(
                 .filter_map(|nic| Some(nic.network?.to_string()))
                 .collect(),
             is_forthcoming: instance.forthcoming.is_some(),
+            constraints: describe_constraints(&state.pci_demand(instance)),
             primary: position(instance.primary)?,
             secondary: instance.secondary.or(replica).and_then(position),
             ..describe_new_instance(cluster, name, beparams, sizes, template, tags)
@@ -106,6 +113,12 @@ pub(super) fn describe_with_online<'a>(
         instances: instances.iter().filter_map(instance).collect(),
         tags: cluster.tags.clone(),
         policy: to_ratio_policy(&policy(None)),
+    }
+}
+
+pub(super) fn describe_constraints(devices: &PciDemand) -> described::Constraints {
+    described::Constraints {
+        devices: devices.iter().map(|(pool, count)| (pool.to_string(), *count)).collect(),
     }
 }
 
@@ -186,6 +199,7 @@ pub(super) fn describe_new_instance(
         status: described::InstanceStatus::Running,
         auto_balance: beparams.auto_balance,
         is_pinned: false,
+        constraints: Default::default(),
         primary: NodeIdx(0),
         secondary: None,
         template: placement_template(disk_template),

@@ -36,8 +36,10 @@ use gantry_placement::description::Description;
 use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
 use gantry_placement::request::{Answer, AnswerResult, NewInstance, Request, run};
 
-use self::description::{describe, describe_new_instance};
+use self::description::{describe, describe_constraints, describe_new_instance};
+use crate::instance::settings::with_changes;
 use crate::last_stage;
+use crate::pci::guests::{check_free, demand_of_request};
 use crate::steps::guest;
 use crate::steps::policy::check_request;
 
@@ -67,7 +69,7 @@ pub(crate) fn allocable_nodes(state: &ClusterState) -> Vec<&Arc<Node>> {
 
 /// The allocable nodes that are in a new instance's group and connected to its networks. Groups
 /// whose policy forbids the instance are left out, unless all do: a later check then says why.
-/// So are nodes that lack one of its ISOs.
+/// So are nodes that lack one of its ISOs, or its PCI devices, which other allocators do not know.
 pub(crate) fn eligible_nodes<'a>(
     op: &InstanceCreate,
     state: &'a ClusterState,
@@ -87,6 +89,15 @@ pub(crate) fn eligible_nodes<'a>(
     });
     if !groups.is_empty() {
         nodes.retain(|node| groups.contains(&node.group));
+    }
+    let settings = with_changes(Default::default(), op.settings.as_ref())?;
+    let demand = demand_of_request(state, guest::cluster(state)?, op, &settings);
+    for pool in demand.keys() {
+        state.find_pci_pool(pool)?;
+    }
+    let has_devices = |node: &&Arc<Node>| check_free(state, node, None, &demand).is_ok();
+    if nodes.iter().any(has_devices) {
+        nodes.retain(has_devices);
     }
     super::cdrom::prefer_nodes_with_isos(op, state, &mut nodes);
     Ok(nodes)
@@ -375,15 +386,20 @@ impl AllocationRequest<'_> {
         let InstanceCreate { instance_name, beparams, disk_template, tags, .. } = op;
         let disks = op.disks.iter().filter(|disk| !disk.is_firmware());
         let sizes = disks.map(|disk| (disk.size, disk.spindles));
+        let mut instance = describe_new_instance(
+            self.cluster,
+            instance_name,
+            beparams,
+            sizes,
+            *disk_template,
+            tags,
+        );
+        // The check of the opcode's arguments has refused invalid settings.
+        let settings = with_changes(Default::default(), op.settings.as_ref()).unwrap_or_default();
+        let devices = demand_of_request(self.state, self.cluster, op, &settings);
+        instance.constraints = describe_constraints(&devices);
         NewInstance {
-            instance: describe_new_instance(
-                self.cluster,
-                instance_name,
-                beparams,
-                sizes,
-                *disk_template,
-                tags,
-            ),
+            instance,
             n_nodes: n_nodes(op),
             group: self.group_name(op),
             restrict_to: Some(candidates),

@@ -13,7 +13,7 @@ use gantry_placement::cluster::{
     Cluster as Prepared, Layout, N1Rules, PrepareError, PrepareOptions,
 };
 use gantry_placement::index::GroupIdx;
-use gantry_placement::redundancy::tolerates_failure;
+use gantry_placement::redundancy::{find_instances_without_spare_devices, tolerates_failure};
 
 use super::description::describe;
 
@@ -23,6 +23,8 @@ pub(crate) struct Risk {
     pub(crate) fails_n_plus_one: bool,
     /// Exclusion tags that several of its instances share.
     pub(crate) shared_tags: Vec<String>,
+    /// Its instances that would find no free PCI devices if the node failed.
+    pub(crate) without_spare_devices: Vec<String>,
 }
 
 /// Returns the risks by node name, for the groups that `is_selected` accepts. As in the allocator,
@@ -45,10 +47,14 @@ pub(crate) fn find_risks<'a>(
         let scope = prepared.nodes_of(GroupIdx::new(index));
         for &node in &scope {
             let tags = prepared.exclusion_tags(&layout, node).into_iter();
+            let lacking = find_instances_without_spare_devices(&prepared, &layout, &scope, node);
+            let lacking = lacking.into_iter().filter(|_| !is_single_node);
+            let name_of = |instance| prepared.description.instance(instance).name.clone();
             let risk = Risk {
                 fails_n_plus_one: !is_single_node
                     && !tolerates_failure(&prepared, &layout, &scope, node),
                 shared_tags: tags.filter(|(_, count)| *count > 1).map(|(tag, _)| tag).collect(),
+                without_spare_devices: lacking.map(name_of).collect(),
             };
             by_node.insert(prepared.description.node(node).name.clone(), risk);
         }

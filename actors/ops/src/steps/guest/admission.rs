@@ -12,8 +12,8 @@ use gantry_model::rpc::facts::{FactQuery, Facts, TypedQuery};
 use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 
-use crate::require_answer;
 use crate::steps::{disk_damage, firmware};
+use crate::{pci, require_answer};
 
 /// Checks that the node has the guest's full memory free, and returns how much would remain.
 pub(crate) fn check_memory(
@@ -86,6 +86,9 @@ pub(crate) fn check_fits_on_node(
     if let Some(instance) = state.instances.get(&spec.instance) {
         firmware::check(instance, &spec.hvparams)?;
     }
+    pci::guests::check_free(state, node, Some(spec.instance), &spec.pci_demand())?;
+    // Devices lock all memory, so a balloon would free none.
+    let min_memory = if spec.has_host_devices() { spec.memory } else { min_memory };
     let free = require_free_memory(state, facts, node, spec, min_memory.min(spec.memory))?;
     require_answer(facts, node, &TypedQuery::can_run(spec.clone()))?;
     Ok(Some(free).filter(|free| *free < spec.memory))

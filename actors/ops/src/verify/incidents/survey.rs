@@ -89,6 +89,7 @@ fn involves_other_nodes(code: Code) -> bool {
             | Code::NodeDrbdVersion
             | Code::NodeN1
             | Code::NodeNet
+            | Code::NodePci
             | Code::NodeOs
             | Code::NodeSharedFileStoragePathUnusable
     )

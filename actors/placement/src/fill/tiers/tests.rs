@@ -62,6 +62,7 @@ fn instance(
         status: InstanceStatus::Running,
         auto_balance: true,
         is_pinned: false,
+        constraints: Default::default(),
         primary: NodeIdx(0),
         secondary: None,
         template,

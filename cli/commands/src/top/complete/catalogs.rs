@@ -39,6 +39,7 @@ pub(super) enum Catalog {
     Tokens,
     Receivers,
     RuleSets,
+    PciPools,
 }
 
 impl Catalog {
@@ -63,6 +64,8 @@ impl Catalog {
             ("token", ..) if names_subject => Self::Tokens,
             ("notification", _, "NAME" | "RECEIVER") if names_subject => Self::Receivers,
             ("firewall", ..) if names_subject => Self::RuleSets,
+            ("pci", _, "POOL") if names_subject => Self::PciPools,
+            (_, "pci_devices", _) => Self::PciPools,
             (_, _, "SETS") => Self::RuleSets,
             (_, "net", _) if is_at_value_of("firewall", typed) => Self::RuleSets,
             _ => return None,
@@ -79,7 +82,7 @@ impl Catalog {
     /// The part of `value` that precedes the name at the cursor, if it is a list.
     pub(super) fn list_prefix(self, value: &str) -> &str {
         let separators: &[char] = match self {
-            Self::Images => &[','],
+            Self::Images | Self::PciPools => &[','],
             Self::RuleSets => &['+', '='],
             _ => &[],
         };
@@ -130,6 +133,9 @@ impl Catalog {
             Self::Receivers => {
                 let receivers = client.query_notifications().await.ok()?.receivers;
                 to_strings(receivers.iter().map(|status| &status.receiver.name))
+            }
+            Self::PciPools => {
+                to_strings(client.query_cluster().await.ok()?.cluster.pci_pools.keys())
             }
             Self::RuleSets => {
                 to_strings(client.query_cluster().await.ok()?.cluster.rule_sets.keys())

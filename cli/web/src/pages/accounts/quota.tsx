@@ -15,6 +15,7 @@ export const RESOURCES: Resource[] = [
   { key: "memory_mib", title: "Memory", isSize: true, phrase: (n) => `${mib(n)} of memory` },
   { key: "disk_mib", title: "Disk", isSize: true, phrase: (n) => `${mib(n)} of disk` },
   { key: "snapshots", title: "Snapshots", phrase: (n) => count(n, "snapshot") },
+  { key: "pci_devices", title: "PCI devices", phrase: (n) => count(n, "PCI device") },
 ];
 
 export function QuotaUse({ project, resource }: { project: Project; resource: Resource }) {

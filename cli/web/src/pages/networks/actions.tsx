@@ -92,7 +92,7 @@ export const connect = (network_name: string) =>
         <Field.Select
           name="mode"
           label="Mode"
-          options={["bridged", "routed", ["openvswitch", "Open vSwitch"]]}
+          options={["bridged", "routed", ["openvswitch", "Open vSwitch"], ["sriov", "SR-IOV"]]}
         />
         <Field.Text name="link" label="Link" hint="The bridge, switch or routing table." required />
         <Field.Text name="vlan" label="VLAN" />

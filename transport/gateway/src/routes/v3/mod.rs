@@ -64,6 +64,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         ("groups", nodes::group_routes()),
         ("networks", nodes::network_routes()),
         ("firewall", nodes::firewall_routes()),
+        ("pci", nodes::pci_routes()),
         ("manifests", manifests::routes()),
     ];
     by_tag

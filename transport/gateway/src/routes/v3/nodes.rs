@@ -1,8 +1,8 @@
-//! The routes for nodes, groups, networks and the firewall.
+//! The routes for nodes, groups, networks, the firewall and PCI devices.
 
 use super::{PERIOD, READ, READ_SOME, WRITE, choice, operation};
 use crate::routes::{Argument, ArgumentKind, Mode, REASON, Route, argument};
-use crate::v3::{firewall, groups, networks, nodes, usage, workflows};
+use crate::v3::{firewall, groups, networks, nodes, pci, usage, workflows};
 
 const STOP_INSTANCES: Argument =
     choice::<gantry_api::StopInstances>("stop_instances", "The default is `never`.");
@@ -147,5 +147,25 @@ pub(super) fn firewall_routes() -> Vec<Route> {
         operation("delete_rule_set", "DELETE /3/firewall/{rule_set_name}", WRITE)
             .summary("Remove a rule set")
             .submits(firewall::delete),
+    ]
+}
+
+pub(super) fn pci_routes() -> Vec<Route> {
+    vec![
+        operation("list_pci_pools", "GET /3/pci-pools", READ)
+            .summary("List pools of PCI devices")
+            .answers(pci::list),
+        operation("create_pci_pool", "POST /3/pci-pools", WRITE)
+            .summary("Create a pool")
+            .submits(pci::create),
+        operation("get_pci_pool", "GET /3/pci-pools/{pool_name}", READ)
+            .summary("Show a pool")
+            .shows(pci::show),
+        operation("update_pci_pool", "PATCH /3/pci-pools/{pool_name}", WRITE)
+            .summary("Add or remove devices")
+            .submits(pci::update),
+        operation("delete_pci_pool", "DELETE /3/pci-pools/{pool_name}", WRITE)
+            .summary("Remove a pool")
+            .submits(pci::delete),
     ]
 }

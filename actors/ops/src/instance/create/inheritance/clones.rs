@@ -36,6 +36,8 @@ pub(crate) fn for_clone(
     let mut settings = std::mem::take(&mut description.settings);
     settings.protected = false;
     settings.snapshots = Default::default();
+    // What stays in the description is left out with a note.
+    description.settings.pci_devices = std::mem::take(&mut settings.pci_devices);
     let mut requested = InstanceCreate {
         pnode: op.pnode.clone(),
         snode: op.snode.clone(),

@@ -96,6 +96,10 @@ fn inherit_os(description: &InstanceDescription, cluster: &Cluster, op: &mut Ins
     op.osparams.retain(|_, value| value != PARAMETER_DEFAULT);
 }
 
+/// The settings that name something which other instances use too. By now, or in this cluster, the
+/// name may mean something else, and a copy would compete with its original.
+const SHARED_WITH_OTHERS: [&str; 2] = ["project", "pci_devices"];
+
 /// Settings that cannot work are left out, so that they do not prevent a restore.
 fn inherit_settings(original: &Original, new: &mut Inherited) {
     let op = &mut new.op;
@@ -105,8 +109,9 @@ fn inherit_settings(original: &Original, new: &mut Inherited) {
             continue;
         }
         let problem = match InstanceSettings::default().set(name, &text) {
-            // By now, or in this cluster, other people may have a project with that name.
-            Ok(()) if name == "project" => Some(format!("`--project {text}` sets it")),
+            Ok(()) if SHARED_WITH_OTHERS.contains(&name) => {
+                Some(format!("`--{} {text}` sets it", name.replace('_', "-")))
+            }
             Ok(()) => op.hypervisor.and_then(|kind| find_obstacle(name, op.disk_template, kind)),
             Err(error) => Some(error.to_string()),
         };
