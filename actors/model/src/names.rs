@@ -157,6 +157,8 @@ names! {
     RuleSetName = "rule set name"
     /// Name of a pool of PCI devices.
     PciPoolName = "pool name"
+    /// Name of a rule that keeps instances together or apart.
+    AffinityName = "rule name"
     /// Name of a receiver of notifications.
     ReceiverName = "receiver name"
     /// Name of a project.

@@ -26,11 +26,13 @@ pub enum FailMode {
     Internal,
     /// Too few free PCI devices. Not in Ganeti.
     Devices,
+    /// The instance would be apart from those that a rule keeps it with. Not in Ganeti.
+    Together,
 }
 
 impl FailMode {
     /// Every reason, first Ganeti's in its order.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Mem,
         Self::Disk,
         Self::Cpu,
@@ -41,6 +43,7 @@ impl FailMode {
         Self::Spindles,
         Self::Internal,
         Self::Devices,
+        Self::Together,
     ];
 
     /// Whether Ganeti's tools list this reason. Scripts expect exactly those.
@@ -63,12 +66,13 @@ impl FailMode {
                  (vcpu-ratio)"
             }
             Self::N1 => "if a node failed, its instances would not fit elsewhere",
-            Self::Tags => "an instance with the same exclusion tag is there",
+            Self::Tags => "an instance with the same exclusion tag or rule keep_apart is there",
             Self::Mig => "guests cannot migrate between these nodes",
             Self::DiskCount => "the instance policy does not allow this number of disks",
             Self::Spindles => "too few spindles",
             Self::Internal => "the request is not valid",
             Self::Devices => "too few free PCI devices",
+            Self::Together => "it would not be with the instances of its rule keep_together",
         }
     }
 }
@@ -86,6 +90,7 @@ impl fmt::Display for FailMode {
             Self::Spindles => "FailSpindles",
             Self::Internal => "FailInternal",
             Self::Devices => "FailDevices",
+            Self::Together => "FailTogether",
         })
     }
 }

@@ -56,6 +56,8 @@
 pub mod allocate;
 pub mod balance;
 pub mod cluster;
+#[cfg(test)]
+mod constraint_tests;
 pub mod description;
 pub mod evacuate;
 mod failure;

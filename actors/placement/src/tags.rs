@@ -21,6 +21,9 @@ const MIGRATION_PREFIX: &str = "htools:migration:";
 const ALLOW_MIGRATION_PREFIX: &str = "htools:allowmigration:";
 const STANDBY_PREFIX: &str = "htools:standby:";
 
+/// Turns a rule that keeps instances apart into an exclusion tag. No real tag contains a space.
+const APART_PREFIX: &str = "keep apart ";
+
 /// The tag that `hsqueeze` adds to the nodes that it powers off.
 pub const STANDBY_AUTO: &str = "htools:standby:auto";
 
@@ -93,13 +96,16 @@ impl TagRules {
         }
     }
 
-    /// The tag that was interned as `number`.
+    /// The tag that was interned as `number`; `None` if that stands for a rule.
     pub(crate) fn text(&self, number: u32) -> Option<&str> {
-        self.tags.0.iter().find(|(_, known)| **known == number).map(|(text, _)| text.as_str())
+        let (text, _) = self.tags.0.iter().find(|(_, known)| **known == number)?;
+        (!text.starts_with(APART_PREFIX)).then_some(text.as_str())
     }
 
     pub(crate) fn exclusion_tags(&mut self, instance: &Instance) -> Box<[u32]> {
-        self.tags.intern_all(filter_by_prefixes(&instance.tags, &self.exclusion))
+        let rules = instance.constraints.apart.iter().map(|rule| format!("{APART_PREFIX}{rule}"));
+        let rules: Vec<String> = rules.collect();
+        self.tags.intern_all(filter_by_prefixes(&instance.tags, &self.exclusion).chain(&rules))
     }
 
     pub(crate) fn desired_locations(&mut self, instance: &Instance) -> Box<[u32]> {

@@ -71,6 +71,9 @@ pub(crate) enum GantryCommand {
     /// Manage the pools of PCI devices that guests can have
     #[command(subcommand)]
     Pci(crate::pci::PciCommand),
+    /// Manage the rules that keep instances together or apart
+    #[command(subcommand)]
+    Affinity(crate::affinity::AffinityCommand),
     /// Manage instances
     #[command(subcommand)]
     Instance(InstanceCommand),
@@ -162,6 +165,7 @@ impl GantryCommand {
             Self::Network(command) => command.run(ctx).await,
             Self::Firewall(command) => command.run(ctx).await,
             Self::Pci(command) => command.run(ctx).await,
+            Self::Affinity(command) => command.run(ctx).await,
             Self::Filter(command) => command.run(ctx).await,
             Self::Backup(command) => command.run(ctx).await,
             Self::Repository(command) => command.run(ctx).await,
@@ -230,6 +234,7 @@ impl GantryCommand {
             Self::Network(_) => "network",
             Self::Firewall(_) => "firewall",
             Self::Pci(_) => "pci",
+            Self::Affinity(_) => "affinity",
             Self::Filter(_) => "filter",
             Self::Backup(_) => "backup",
             Self::Repository(_) => "repository",

@@ -10,6 +10,7 @@
 //! machine go through the [`gantry_framework::machine::Machine`] that the binary passes in.
 
 mod adopt;
+mod affinity;
 mod app;
 mod arity;
 mod backup;

@@ -45,7 +45,7 @@ const NODE_FIELDS: [&str; 19] = [
 
 /// The instance fields to query. `oper_ram` is omitted, because a moved instance needs its maximum
 /// memory, not its current usage.
-const INSTANCE_FIELDS: [&str; 14] = [
+const INSTANCE_FIELDS: [&str; 16] = [
     "name",
     "disk_usage",
     "disk.sizes",
@@ -59,6 +59,8 @@ const INSTANCE_FIELDS: [&str; 14] = [
     "disk_template",
     "forthcoming",
     "pci_demand",
+    "keep_apart",
+    "keep_together",
     "uuid",
 ];
 
@@ -185,7 +187,11 @@ fn read_field<T: DeserializeOwned + Default>(object: &Map<String, Value>, key: &
 }
 
 fn read_constraints(instance: &Map<String, Value>) -> Constraints {
-    Constraints { devices: read_field(instance, "pci_demand") }
+    Constraints {
+        devices: read_field(instance, "pci_demand"),
+        apart: read_field(instance, "keep_apart"),
+        together: read_field(instance, "keep_together"),
+    }
 }
 
 fn is_null(object: &Map<String, Value>, key: &str) -> bool {

@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::backups::Retention;
 use super::pci::GUEST_DEVICES_MAX;
 use super::rate_limits::{BYTE_RATES, REQUEST_RATES, RateLimits, format_bytes, parse_bytes};
-use crate::names::{PciPoolName, ProjectName};
+use crate::names::{AffinityName, PciPoolName, ProjectName};
 use crate::opcodes::PARAMETER_DEFAULT;
 use crate::schedule::{Schedule, ScheduleError, TimeZoneName, UnknownTimeZone};
 use crate::units::Millis;
@@ -32,11 +32,14 @@ const START_DELAYS_S: RangeInclusive<u32> = 0..=3600;
 /// manual snapshots, and for the new one that is taken before an old one is removed.
 const KEPT_SNAPSHOTS_MAX: u32 = 48;
 
+/// Maximum number of rules that keep one instance apart from others. Each is checked at every move.
+const APART_RULES_MAX: usize = 8;
+
 /// The name of [`InstanceSettings::project`].
 const PROJECT: &str = "project";
 
 /// The meaning of each setting, for the help of its option and for the API.
-const DESCRIPTIONS: [(&str, &str); 15] = [
+const DESCRIPTIONS: [(&str, &str); 17] = [
     ("project", "Project whose members may use the instance, or none"),
     ("protected", "Refuse to remove the instance or its disks, and to overwrite them"),
     ("notes", "Free text of up to 2048 bytes; an empty text removes it"),
@@ -70,6 +73,8 @@ const DESCRIPTIONS: [(&str, &str); 15] = [
         "pci_devices",
         "Pools to take PCI devices from, one for each device, such as gpu,gpu, or none",
     ),
+    ("keep_apart", "Names of rules whose instances should all be on different nodes, or none"),
+    ("keep_together", "Name of a rule whose instances should all be on one node, or none"),
 ];
 
 /// How an instance is operated.
@@ -89,6 +94,27 @@ pub struct InstanceSettings {
     /// The pool of each PCI device that the guest gets when it starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pci_devices: Vec<PciPoolName>,
+    #[serde(default, skip_serializing_if = "Affinity::is_empty")]
+    pub affinity: Affinity,
+}
+
+/// The rules that an instance shares with others. A rule is nothing but its name, so it exists as
+/// long as an instance has it. It guides the choice of nodes, and never keeps a guest from running.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Affinity {
+    /// No other instance with one of these should have the same primary node.
+    pub apart: BTreeSet<AffinityName>,
+    /// All instances with this one should have the same primary node. A second rule of this kind
+    /// would only join two sets of instances into one.
+    pub together: Option<AffinityName>,
+}
+
+impl Affinity {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.apart.is_empty() && self.together.is_none()
+    }
 }
 
 /// When an instance starts, if several start together.
@@ -212,6 +238,8 @@ pub enum AllowedValues {
     Project,
     #[error("at most {max} names with commas between them, or none")]
     Names { max: usize },
+    #[error("one name, or none")]
+    Name,
 }
 
 impl InstanceSettings {
@@ -252,8 +280,9 @@ impl InstanceSettings {
 
     /// The names and texts of all settings.
     #[must_use]
-    pub fn all_rows(&self) -> [(&'static str, String); 15] {
-        let Self { protected, notes, start, snapshots, limits, project, pci_devices } = self;
+    pub fn all_rows(&self) -> [(&'static str, String); 17] {
+        let Self { protected, notes, start, snapshots, limits, project, pci_devices, affinity } =
+            self;
         let or_none = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
         [
             ("protected", if *protected { "yes" } else { "no" }.to_owned()),
@@ -271,6 +300,8 @@ impl InstanceSettings {
             ("limit_net_out", format_bytes(limits.net_out_bytes)),
             (PROJECT, or_none(project.as_ref().map(ProjectName::to_string))),
             ("pci_devices", format_names(pci_devices)),
+            ("keep_apart", format_names(&affinity.apart)),
+            ("keep_together", format_names(&affinity.together)),
         ]
     }
 
@@ -300,6 +331,13 @@ impl InstanceSettings {
             PROJECT if text == "none" => self.project = None,
             PROJECT => self.project = Some(text.parse().map_err(|_| AllowedValues::Project)?),
             "pci_devices" => self.pci_devices = parse_names(text, GUEST_DEVICES_MAX)?,
+            "keep_apart" => {
+                self.affinity.apart = parse_names(text, APART_RULES_MAX)?.into_iter().collect();
+            }
+            "keep_together" => {
+                let mut names = parse_names(text, 1).map_err(|_| AllowedValues::Name)?;
+                self.affinity.together = names.pop();
+            }
             _ => unreachable!("setting {name} has a row but no parser"),
         }
         Ok(())

@@ -57,8 +57,8 @@ pub use disk::{
 pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
 pub use instance::{AdminState, Forthcoming, GuestSpec, Instance, OpenMigration};
 pub use instance_settings::{
-    AllowedValues, InstanceSettings, SettingChanges, SettingError, SnapshotPolicy, StartOrder,
-    is_reserved_word,
+    Affinity, AllowedValues, InstanceSettings, SettingChanges, SettingError, SnapshotPolicy,
+    StartOrder, is_reserved_word,
 };
 pub use master_ip::{InvalidMasterIp, MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings};
 pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};

@@ -125,6 +125,7 @@ codes! {
     InstanceSnapshot "EINSTANCESNAPSHOT" Instance Config;
     InstanceReplica "EINSTANCEREPLICA" Instance Config;
     InstanceRepair "EINSTANCEREPAIR" Instance Config;
+    InstanceAffinity "EINSTANCEAFFINITY" Instance Config;
     RepositoryPrune "EREPOSITORYPRUNE" Repository Config;
     RepositoryCopy "EREPOSITORYCOPY" Repository Config;
     RepositoryDamage "EREPOSITORYDAMAGE" Repository Config;

@@ -339,6 +339,7 @@ impl Creation {
         let mut instance = self.new_instance(state, facts, node, &mut nic_warnings)?;
         super::settings::check_supported(&instance)?;
         crate::pci::guests::check_instance(state, &instance)?;
+        crate::steps::affinity::check_consistent(state, &instance)?;
         let content = self.plan_content(state, facts, &mut instance, node)?;
         crate::steps::exclusive::check(state, instance.nodes(), &instance.disks)?;
         links::assign_links(state, facts, &mut instance)?;
@@ -386,6 +387,7 @@ impl Creation {
         };
         notices.extend(self.inherited.iter().flat_map(|inherited| inherited.warnings.clone()));
         notices.extend(nic_warnings);
+        notices.extend(crate::steps::affinity::warnings(state, &instance, node.uuid));
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
         Ok(Plan {
             wait_for_sync: op.wait_for_sync,

@@ -280,6 +280,7 @@ impl LogicalUnit for InstanceSetParams {
         let mut plan = build_plan(self, state, facts)?;
         state.check_network_owners(&plan.new)?;
         settings::check_devices(state, &plan)?;
+        settings::check_affinity(state, &mut plan)?;
         crate::async_replica::check_change(state, &plan.old, &plan.new)?;
         if !plan.copies_snapshots() {
             super::snapshots::check_no_snapshots(&plan.old, disks_only_in(&plan.old, &plan.new))?;

@@ -191,8 +191,9 @@ impl LogicalUnit for InstanceMove {
         }
         check_finished(old)?;
         guest::check_not_running_elsewhere(state, facts, old, None)?;
-        let log_lines =
+        let mut log_lines =
             Vec::from_iter(check_new_group(state, source, target, old, self.ignore_ipolicy)?);
+        log_lines.extend(crate::steps::affinity::warnings(state, old, target.uuid));
         let mut balloon = None;
         // A live move checks the guest as it runs instead.
         let restarts = state.should_run(old) && !self.live;

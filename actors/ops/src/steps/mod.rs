@@ -3,6 +3,7 @@
 //! Nothing here imports a logical unit.
 
 pub(crate) mod activation;
+pub(crate) mod affinity;
 pub(crate) mod allocator;
 pub(crate) mod cdrom;
 pub(crate) mod changed_blocks;

@@ -284,6 +284,7 @@ pub(crate) fn check(
     guest::check_not_running_elsewhere(state, facts, instance, Some(target.uuid))?;
     let mut log_lines = Vec::new();
     log_lines.extend(check_new_group(state, source, target, instance, ignored.policy)?);
+    log_lines.extend(super::affinity::warnings(state, instance, target.uuid));
     let mut spec = guest::spec_for_target(state, instance, target)?;
     let mut iso_steps = Vec::new();
     let is_up = state.should_run(instance);

@@ -11,7 +11,7 @@ use gantry_model::units::Timestamp;
 use gantry_model::verify::{Code, Problem, VerifyReportPart};
 
 use super::{ActiveChanges, Findings};
-use crate::steps::guest;
+use crate::steps::{affinity, guest};
 
 pub(super) const DAY_S: u64 = 24 * 3600;
 
@@ -68,6 +68,7 @@ pub fn check_config(
     {
         findings.add("", problem);
     }
+    let rules = affinity::Rules::new(state);
     for instance in state
         .instances
         .values()
@@ -78,6 +79,12 @@ pub fn check_config(
             let text = format!("instance {name} cannot start: {}", fault.message);
             let fix = format!("change that with `gnt-instance modify {name}`");
             findings.add_error(Code::ClusterCfg, "", text, fix);
+        }
+        if instance.deleted.is_none() {
+            for text in rules.find_broken(instance, instance.primary) {
+                let fix = "run `gantry cluster balance`, or move it".to_owned();
+                findings.add_warning(Code::InstanceAffinity, name.as_str(), text, fix);
+            }
         }
         if let Some(migration) = instance.unfinished_migration() {
             let target = state.name_of_node(migration.target);

@@ -87,7 +87,10 @@ impl Allocator<'_> {
 
 impl<const N: usize> PairSearch<'_, N> {
     fn try_as_secondary(&self, node: NodeIdx, peer_memory: i64) -> Result<NodeDelta<N>, FailMode> {
-        let Allocator { cluster, layout, .. } = *self.allocator;
+        let Allocator { cluster, layout, options, .. } = *self.allocator;
+        if !options.ignore_soft_errors {
+            layout.check_secondary_together(cluster, self.instance, node)?;
+        }
         let old: &Load = layout.load(node);
         let mut load = *old;
         let peer_memory = peer_memory + self.demand.failover_memory_mib;
@@ -104,6 +107,9 @@ impl<const N: usize> PairSearch<'_, N> {
         let mut load = *old;
         let n_conflicts = layout.node_instances[node.index()].n_conflicts(self.demand, 0);
         let force = options.ignore_soft_errors;
+        if !force {
+            layout.check_together(cluster, self.instance, node)?;
+        }
         load.add_primary(cluster.capacity(node), self.demand, n_conflicts, 0, force)?;
         let delta = self.estimator.node_delta(cluster, node, old, &load);
         let exclusion_delta =

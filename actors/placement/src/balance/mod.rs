@@ -37,7 +37,8 @@ pub struct BalanceOptions {
 }
 
 impl BalanceOptions {
-    /// Whether `evacuate_only` allows an instance with this placement to move.
+    /// Whether `evacuate_only` allows an instance with this placement to move. One that is kept
+    /// with others never moves alone.
     pub(crate) fn may_move(
         &self,
         cluster: &Cluster,
@@ -46,7 +47,8 @@ impl BalanceOptions {
     ) -> bool {
         let n_nodes = if cluster.demand(instance).has_secondary { 2 } else { 1 };
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
-        !self.evacuate_only || placement.nodes().take(n_nodes).any(is_offline)
+        !cluster.demand(instance).is_kept_together
+            && (!self.evacuate_only || placement.nodes().take(n_nodes).any(is_offline))
     }
 
     /// Whether the options allow this move from the placement `from`.

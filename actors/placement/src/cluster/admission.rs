@@ -20,6 +20,9 @@ impl Layout {
         let demand = cluster.demand(instance);
         let node = placement.primary;
         self.check_devices(cluster, instance, node)?;
+        if !force {
+            self.check_together(cluster, instance, node)?;
+        }
         let n_conflicts = self.node_instances[node.index()].n_conflicts(demand, 0);
         // Most calls fail, so check before copying the load.
         self.load(node).check_primary(cluster.capacity(node), demand, n_conflicts, force)?;
@@ -29,6 +32,9 @@ impl Layout {
         let Some(node) = placement.secondary else {
             return Ok(Change::new(instance, placement, &[(placement.primary, load)]));
         };
+        if !force {
+            self.check_secondary_together(cluster, instance, node)?;
+        }
         let mut secondary_load = *self.load(node);
         let peer_memory = self.node_instances[node.index()].peers.get(placement.primary)
             + demand.failover_memory_mib;

@@ -30,6 +30,8 @@ pub struct Demand {
     pub is_movable: bool,
     /// Whether the instance needs PCI devices. The description says which.
     pub needs_devices: bool,
+    /// Whether a rule keeps the instance with others. The description says which.
+    pub is_kept_together: bool,
     /// CPU, memory, disk and network load, in arbitrary units.
     pub utilisation: [f64; 4],
     pub(crate) exclusion_tags: Box<[u32]>,
@@ -55,6 +57,7 @@ impl Demand {
                 && instance.auto_balance
                 && !instance.is_pinned,
             needs_devices: !instance.constraints.devices.is_empty(),
+            is_kept_together: instance.constraints.together.is_some(),
             utilisation: [1.0; 4],
             exclusion_tags: tags.exclusion_tags(instance),
             desired_locations: tags.desired_locations(instance),

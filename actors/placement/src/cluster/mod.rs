@@ -4,6 +4,7 @@
 //! does change: the placement of the instances and the load of the nodes.
 
 mod admission;
+mod affinity;
 mod capacity;
 mod columns;
 mod demand;
@@ -27,6 +28,8 @@ pub use moves::{Change, Move};
 pub use prepare::{PrepareError, PrepareOptions, Utilisation};
 pub use totals::{ResourceAmounts, Totals};
 pub use view::Ratios;
+
+use std::collections::BTreeMap;
 
 use crate::description::{Description, Instance, Mirroring};
 use crate::failure::FailMode;
@@ -56,6 +59,8 @@ pub struct Cluster {
     /// The number of instances that are forthcoming or whose CPU, memory and network loads differ.
     n_needing_all_lanes: usize,
     tags: TagRules,
+    /// The instances of each rule that keeps them together.
+    together: BTreeMap<String, Vec<InstanceIdx>>,
 }
 
 impl Cluster {
@@ -96,6 +101,7 @@ impl Cluster {
         self.n_needing_all_lanes += usize::from(demand.needs_all_lanes());
         self.demands.push(demand);
         self.description.instances.push(instance);
+        self.join_rule(idx);
         idx
     }
 
@@ -115,7 +121,10 @@ impl Cluster {
         let last = self.demands.pop();
         self.n_needing_all_lanes -=
             usize::from(last.is_some_and(|demand| demand.needs_all_lanes()));
-        self.description.instances.pop();
+        let rule = self.description.instances.pop().and_then(|last| last.constraints.together);
+        if let Some(members) = rule.and_then(|rule| self.together.get_mut(&rule)) {
+            members.pop();
+        }
     }
 
     /// Whether any node can run the instance, because all nodes can access its disks.

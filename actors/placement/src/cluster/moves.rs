@@ -163,6 +163,9 @@ impl Mover<'_> {
     ) -> Result<Load, FailMode> {
         if node != self.old.primary {
             self.layout.check_devices(self.cluster, self.instance, node)?;
+            if !force {
+                self.layout.check_together(self.cluster, self.instance, node)?;
+            }
         }
         // On its old node, the instance must not conflict with its own tags.
         let n_own = u32::from(node == self.old.primary);

@@ -81,8 +81,17 @@ impl Cluster {
         }
         let cpu_loads = distribute_cpu_loads(&description, &options.cpu_loads, &mut demands);
         let n_needing_all_lanes = demands.iter().filter(|demand| demand.needs_all_lanes()).count();
-        let mut cluster =
-            Self { description, capacities, demands, cpu_loads, n_needing_all_lanes, tags };
+        let together = BTreeMap::new();
+        let mut cluster = Self {
+            description,
+            capacities,
+            demands,
+            cpu_loads,
+            n_needing_all_lanes,
+            tags,
+            together,
+        };
+        cluster.instances().for_each(|instance| cluster.join_rule(instance));
         cluster.compute_missing_memory();
         Ok(cluster)
     }

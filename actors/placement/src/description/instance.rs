@@ -94,6 +94,10 @@ pub struct Disk {
 pub struct Constraints {
     /// The number of PCI devices that it needs from each pool.
     pub devices: BTreeMap<String, usize>,
+    /// Rules that act like exclusion tags.
+    pub apart: Vec<String>,
+    /// The rule whose instances should have the same nodes.
+    pub together: Option<String>,
 }
 
 /// An instance as it was reported.

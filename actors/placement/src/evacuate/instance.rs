@@ -2,7 +2,7 @@
 
 use super::{EvacuateError, EvacuateMode, FailedMove, Moves};
 use crate::cluster::{Change, Cluster, Layout, Move};
-use crate::description::Mirroring;
+use crate::description::{Constraints, Mirroring};
 use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{Balance, Finalists, Moments, ScoreEstimator};
@@ -25,7 +25,18 @@ pub(crate) fn relocate(
     let estimator = ScoreEstimator::new(&balance, &moments);
     let mut finalists = Finalists::new(f64::INFINITY);
     let mut rejected = Vec::new();
-    for &node in targets {
+    // By the score alone, a forced move could break an affinity rule although it does not have to.
+    let follows_rules = |node: NodeIdx| {
+        layout.try_move(cluster, instance, make_move(node), force).is_ok_and(|change| {
+            let primary = change.placement.primary;
+            layout.check_together(cluster, instance, primary).is_ok()
+                && !layout.breaks_apart_rule(cluster, instance, primary)
+        })
+    };
+    let Constraints { apart, together, .. } = &cluster.description.instance(instance).constraints;
+    let can_follow_rules =
+        (together.is_some() || !apart.is_empty()) && targets.iter().copied().any(follows_rules);
+    for &node in targets.iter().filter(|&&node| !can_follow_rules || follows_rules(node)) {
         match layout.try_move(cluster, instance, make_move(node), force) {
             Ok(change) => {
                 let score = estimator.score_after(cluster, layout, &change);

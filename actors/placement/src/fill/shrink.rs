@@ -42,6 +42,7 @@ pub(super) fn shrink(instance: &Instance, lacking: FailMode, n_steps: i64) -> Op
         | FailMode::Mig
         | FailMode::DiskCount
         | FailMode::Devices
+        | FailMode::Together
         | FailMode::Internal => None,
     }
 }

@@ -6,6 +6,7 @@
 //! score, so execution can stop at any point. In small groups, steepest descent also runs, and its
 //! score is the target that the plan must reach.
 
+mod affinity;
 mod cost;
 mod order;
 mod rounds;
@@ -77,8 +78,26 @@ pub struct Plan {
 const STEEPEST_WORK_MAX: usize = 10_000_000;
 
 /// Plans the balancing of `nodes`, which must be in index order. If the observer stops the search,
-/// the best plan so far is returned.
+/// the best plan so far is returned. The plan first repairs what breaks an affinity rule.
 pub fn plan(
+    cluster: &Cluster,
+    layout: &Layout,
+    nodes: &[NodeIdx],
+    options: &PlanOptions,
+    observer: &dyn SearchObserver,
+) -> Plan {
+    let mut repaired = PlanState::new(cluster, layout, nodes);
+    affinity::gather(&mut repaired, nodes, &options.balance);
+    affinity::separate(&mut repaired, nodes, &options.balance);
+    let PlanState { mut steps, layout, .. } = repaired;
+    let mut options = options.clone();
+    options.balance.n_moves_max = options.balance.n_moves_max.map(|n_max| n_max - steps.len());
+    let balanced = lower_score(cluster, &layout, nodes, &options, observer);
+    steps.extend(balanced.steps);
+    Plan { steps, ..balanced }
+}
+
+fn lower_score(
     cluster: &Cluster,
     layout: &Layout,
     nodes: &[NodeIdx],

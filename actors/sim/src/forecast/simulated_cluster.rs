@@ -381,6 +381,7 @@ fn copy_constraints(
         let demand = real.pci_demand(original).into_iter();
         let settings = InstanceSettings {
             pci_devices: demand.flat_map(|(pool, count)| vec![pool; count]).collect(),
+            affinity: original.settings.affinity.clone(),
             ..InstanceSettings::default()
         };
         let change = (!settings.is_default()).then(|| InstanceChange::Settings(settings.into()))?;

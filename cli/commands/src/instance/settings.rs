@@ -4,7 +4,7 @@ use clap::{Arg, ArgMatches, Command};
 use gantry_model::config::{InstanceSettings, SettingChanges};
 
 /// The name of each setting, and the word for its value in the help.
-const SETTINGS: [(&str, &str); 15] = [
+const SETTINGS: [(&str, &str); 17] = [
     ("project", "PROJECT"),
     ("protected", "yes|no"),
     ("notes", "TEXT"),
@@ -20,6 +20,8 @@ const SETTINGS: [(&str, &str); 15] = [
     ("limit_net_in", "RATE"),
     ("limit_net_out", "RATE"),
     ("pci_devices", "POOL,..."),
+    ("keep_apart", "RULE,..."),
+    ("keep_together", "RULE"),
 ];
 
 /// Options that control how an instance is operated.

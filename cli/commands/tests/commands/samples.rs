@@ -15,9 +15,9 @@ use crate::harness::{CommandOutput, Session, split_words};
 /// Options that skip confirmation prompts.
 const CONFIRM_OPTIONS: [&str; 2] = ["force", "yes-do-it"];
 
-/// Commands that always fail, because the fake cluster has no certificates.
-pub(crate) const FAILING_COMMANDS: [&str; 2] =
-    ["gnt-cluster issue-certificate", "gnt-cluster revoke-certificate"];
+/// Commands that always fail, because the fake cluster has no certificates or affinity rules.
+pub(crate) const FAILING_COMMANDS: [&str; 3] =
+    ["gantry affinity remove", "gnt-cluster issue-certificate", "gnt-cluster revoke-certificate"];
 
 /// Commands that fail with the given message after they have validated their options. The tests
 /// have no second cluster, OVF package, export, shared storage, second node for replicas, jobs with

@@ -314,7 +314,7 @@ async fn balance(
     } else {
         print_line(ctx, &format!("Initial score: {}", format_fixed(score, 8)))?;
     }
-    if score - optimum < options.optimum_tolerance {
+    if score - optimum < options.optimum_tolerance && !layout.has_split_rule(&cluster) {
         ctx.set_document(json!({"initial_score": score, "score": score, "moves": []}));
         let text = format!(
             "Cluster is already well balanced (initial score {},\noptimum score due to N+1 \

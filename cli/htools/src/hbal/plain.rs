@@ -68,9 +68,10 @@ pub async fn balance_cluster(ctx: &mut Context<'_>, own: BalanceArgs) -> Result<
     let layout = args.source.layout(&cluster);
     let score = Balance::new(&cluster, &layout, &group.nodes).score();
     let optimum = unavoidable_n1_score(&cluster, &layout, &group.nodes);
+    let has_work = score - optimum >= options.optimum_tolerance || layout.has_split_rule(&cluster);
     let start = InitialState { layout, score };
     let mut solution = None;
-    if !group.instances.is_empty() && score - optimum >= options.optimum_tolerance {
+    if !group.instances.is_empty() && has_work {
         solution =
             Some(exec::find_moves(ctx, &args, &mut cluster, &start, &group, &options).await?);
     }

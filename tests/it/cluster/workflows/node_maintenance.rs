@@ -222,7 +222,10 @@ fn a_conflict_of_exclusion_tags_changes_nothing_unless_it_is_accepted() {
             DepartureRules { ignore_soft_errors: true, ..DepartureRules::default() },
         );
         let remark = plan(&cluster, accepting.clone()).await[0].departure.remark();
-        assert_eq!(remark.as_deref(), Some("an instance with the same exclusion tag is there"));
+        assert_eq!(
+            remark.as_deref(),
+            Some("an instance with the same exclusion tag or rule keep_apart is there")
+        );
         run(&cluster, accepting).await;
         assert_ne!(primary_of(&cluster, "db3"), ops::node_name(THIRD));
     });

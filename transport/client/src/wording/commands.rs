@@ -76,6 +76,7 @@ fn split_command(text: &str) -> Option<(&str, &str, &str)> {
 
 /// The nouns that have verbs. After another word, `add` or `info` could be an argument.
 const NOUNS: &[&str] = &[
+    "affinity",
     "backup",
     "cluster",
     "debug",

@@ -34,6 +34,23 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Number of devices that it needs from each pool, including virtual functions",
         |state, _, instance| Cell::Value(json!(state.pci_demand(instance)))
     ),
+    column!(
+        "keep_apart",
+        "KeepApart",
+        Other,
+        "Rules that keep it apart from other instances",
+        |_, _, instance| Cell::Value(json!(instance.settings.affinity.apart))
+    ),
+    column!(
+        "keep_together",
+        "KeepTogether",
+        Text,
+        "Rule that keeps it with other instances",
+        |_, _, instance| match &instance.settings.affinity.together {
+            Some(name) => text(name.as_str()),
+            None => Cell::Unavailable,
+        }
+    ),
     column!("notes", "Notes", Text, "Notes, with spaces for line feeds", |_, _, instance| text(
         instance.settings.notes.replace('\n', " ")
     )),

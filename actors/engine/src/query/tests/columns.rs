@@ -157,6 +157,7 @@ fn columns_of_an_instance() {
         "disks_active": false, "disk.problems": [null], "disk_health": "ok",
         "snapshots": [], "snapshot.details": [],
         "pci_devices": [], "pci_demand": {},
+        "keep_apart": [], "keep_together": "(unavail)",
         "settings": {}, "protected": false, "notes": "", "start_order": "(unavail)",
         "start_delay": 0, "snapshot_schedule": "(unavail)", "project": "(unavail)",
         "last_backup": "(unavail)", "last_drill": "(unavail)", "last_successes": [],

@@ -204,7 +204,8 @@ fn check_instance_change(known: &GanetiParameters, change: &InstanceChange) -> V
 }
 
 fn check_settings(settings: &InstanceSettings) -> Verdict {
-    let what = "protection, notes, a start order, scheduled snapshots, rate limits or projects";
+    let what = "protection, notes, a start order, scheduled snapshots, rate limits, projects, PCI \
+                devices or affinity rules";
     forbid_if(*settings != InstanceSettings::default(), what)
 }
 

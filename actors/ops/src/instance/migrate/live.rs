@@ -137,6 +137,7 @@ pub(super) fn check(
     }
     let mut log_lines = Vec::new();
     log_lines.extend(check_new_group(state, source, target, instance, op.ignore_ipolicy)?);
+    log_lines.extend(crate::steps::affinity::warnings(state, instance, target.uuid));
     let movable = require_answer(facts, source, &super::movable_query(instance))?.as_ref();
     let movable = movable.ok_or_else(|| {
         let text = format!("Instance {} is not running", instance.name);

@@ -7,7 +7,7 @@ use gantry_model::opcodes::{DeviceAction, InstanceSetParams};
 
 use super::Plan;
 use crate::instance::settings::{check_disk_limits, check_supported, check_unprotected};
-use crate::steps::guest;
+use crate::steps::{affinity, guest};
 
 /// The name under which the rate limits are touched, or wait for a restart.
 pub(super) const LIMITS: &str = "limits";
@@ -53,6 +53,15 @@ pub(super) fn changes_virtual_functions(state: &ClusterState, plan: &Plan) -> Re
 pub(super) fn check_devices(state: &ClusterState, plan: &Plan) -> Result<(), Fault> {
     if plan.changes_virtual_functions || plan.touches(PCI_DEVICES) {
         crate::pci::guests::check_instance(state, &plan.new)?;
+    }
+    Ok(())
+}
+
+/// A new rule moves nothing, so the instance may break it until the next balancing.
+pub(super) fn check_affinity(state: &ClusterState, plan: &mut Plan) -> Result<(), Fault> {
+    if plan.old.settings.affinity != plan.new.settings.affinity {
+        affinity::check_consistent(state, &plan.new)?;
+        plan.log_lines.extend(affinity::warnings(state, &plan.new, plan.new.primary));
     }
     Ok(())
 }

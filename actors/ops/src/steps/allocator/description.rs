@@ -7,7 +7,8 @@ use gantry_engine::memory::MemoryReservations;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::pci::PciDemand;
 use gantry_model::config::{
-    AdminState, AllocPolicy, Cluster, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup,
+    AdminState, Affinity, AllocPolicy, Cluster, DiskTemplate, Instance, InstancePolicy, Node,
+    NodeGroup,
 };
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::InstanceName;
@@ -79,6 +80,7 @@ pub(super) fn describe_with_online<'a>(
     let position = |node: NodeUuid| positions.get(&node).copied().map(NodeIdx::new);
     let instance = |instance: &&Arc<Instance>| {
         let Instance { name, beparams, disks, disk_template, tags, .. } = instance.as_ref();
+        let affinity = instance.deleted.is_none().then_some(&instance.settings.affinity);
         // Firmware disks are smaller than any policy allows, and too small to matter.
         let sizes = disks
             .iter()
@@ -101,7 +103,7 @@ pub(super) fn describe_with_online<'a>(
                 .filter_map(|nic| Some(nic.network?.to_string()))
                 .collect(),
             is_forthcoming: instance.forthcoming.is_some(),
-            constraints: describe_constraints(&state.pci_demand(instance)),
+            constraints: describe_constraints(&state.pci_demand(instance), affinity),
             primary: position(instance.primary)?,
             secondary: instance.secondary.or(replica).and_then(position),
             ..describe_new_instance(cluster, name, beparams, sizes, template, tags)
@@ -116,9 +118,15 @@ pub(super) fn describe_with_online<'a>(
     }
 }
 
-pub(super) fn describe_constraints(devices: &PciDemand) -> described::Constraints {
+pub(super) fn describe_constraints(
+    devices: &PciDemand,
+    affinity: Option<&Affinity>,
+) -> described::Constraints {
+    let Affinity { apart, together } = affinity.cloned().unwrap_or_default();
     described::Constraints {
         devices: devices.iter().map(|(pool, count)| (pool.to_string(), *count)).collect(),
+        apart: apart.into_iter().map(String::from).collect(),
+        together: together.map(String::from),
     }
 }
 

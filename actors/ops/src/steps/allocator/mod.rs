@@ -397,7 +397,7 @@ impl AllocationRequest<'_> {
         // The check of the opcode's arguments has refused invalid settings.
         let settings = with_changes(Default::default(), op.settings.as_ref()).unwrap_or_default();
         let devices = demand_of_request(self.state, self.cluster, op, &settings);
-        instance.constraints = describe_constraints(&devices);
+        instance.constraints = describe_constraints(&devices, Some(&settings.affinity));
         NewInstance {
             instance,
             n_nodes: n_nodes(op),

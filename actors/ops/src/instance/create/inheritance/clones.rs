@@ -38,6 +38,7 @@ pub(crate) fn for_clone(
     settings.snapshots = Default::default();
     // What stays in the description is left out with a note.
     description.settings.pci_devices = std::mem::take(&mut settings.pci_devices);
+    description.settings.affinity = std::mem::take(&mut settings.affinity);
     let mut requested = InstanceCreate {
         pnode: op.pnode.clone(),
         snode: op.snode.clone(),

@@ -98,7 +98,7 @@ fn inherit_os(description: &InstanceDescription, cluster: &Cluster, op: &mut Ins
 
 /// The settings that name something which other instances use too. By now, or in this cluster, the
 /// name may mean something else, and a copy would compete with its original.
-const SHARED_WITH_OTHERS: [&str; 2] = ["project", "pci_devices"];
+const SHARED_WITH_OTHERS: [&str; 4] = ["project", "pci_devices", "keep_apart", "keep_together"];
 
 /// Settings that cannot work are left out, so that they do not prevent a restore.
 fn inherit_settings(original: &Original, new: &mut Inherited) {
