@@ -35,6 +35,7 @@ mod notifications;
 mod panics;
 mod partitions;
 mod pending_changes;
+mod placement;
 mod plan;
 mod power;
 mod private_parameters;

@@ -31,6 +31,9 @@ pub struct Cluster {
     /// Those that differ from their defaults, by disk template.
     pub disk_parameters: BTreeMap<String, Parameters>,
     pub auto_failover: bool,
+    /// When the node groups are balanced: a cron expression, times of day, or `none`.
+    pub balance_schedule: String,
+    pub balance_time_zone: String,
     /// How long the bin keeps deleted instances and disks; 0 if they are deleted at once.
     pub bin_time_s: u64,
     pub bin_for_ganeti: bool,
@@ -162,6 +165,10 @@ pub struct ClusterPatch {
     /// `default` resets a parameter. Every node checks a new pool.
     pub disk_parameters: BTreeMap<String, Parameters>,
     pub auto_failover: Option<bool>,
+    /// When the node groups are balanced: a cron expression, times such as `03:00`, or `none`.
+    pub balance_schedule: Option<String>,
+    /// Such as `Europe/Berlin`.
+    pub balance_time_zone: Option<String>,
     /// How long the bin keeps what is deleted from now on; 0 deletes it at once.
     #[schemars(range(max = 31_622_400))]
     pub bin_time_s: Option<u32>,

@@ -75,8 +75,7 @@ pub use self::history::{
 };
 pub use self::instances::index::{InstanceIndex, has_active_snapshot_schedule};
 pub use self::instances::transitions::TRANSITIONS_MAX;
-pub(crate) use self::jobs::busy::busy_instances;
-pub use self::jobs::busy::is_busy;
+pub use self::jobs::busy::{busy_instances, is_busy};
 pub(crate) use self::jobs::submitter::RESERVED_JOBS;
 pub use self::jobs::submitter::Submitter;
 pub use self::jobs::workflows::{

@@ -72,5 +72,6 @@ impl Actor for WorkflowActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.sweep(ctx);
+        Self::watch_balance_schedule(self.driver.context.now(), ctx);
     }
 }

@@ -3,6 +3,7 @@
 //! All state of a workflow is in the log, and `gantry_ops::workflows` decides its steps.
 
 mod actor;
+mod balancing;
 mod driver;
 mod requests;
 mod sealing;

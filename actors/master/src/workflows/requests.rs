@@ -65,7 +65,7 @@ impl Handler<StartWorkflow> for WorkflowActor {
 
 impl Driver {
     /// Adds the workflow unless this request has done so before, and acknowledges it.
-    async fn start(self, message: StartWorkflow) -> Result<WorkflowId, Fault> {
+    pub(super) async fn start(self, message: StartWorkflow) -> Result<WorkflowId, Fault> {
         let request = message.request;
         let find = || self.context.state().workflow_started_by(request).map(|record| record.id);
         if find().is_none() {

@@ -71,6 +71,12 @@ pub struct ClusterSettings {
     pub no_etc_hosts: bool,
     /// Whether instances fail over automatically from a node that is proven dead. Not in Ganeti.
     pub auto_failover: bool,
+    /// When the master balances the node groups. Not in Ganeti.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance_schedule: Option<crate::schedule::Schedule>,
+    /// The time zone of `balance_schedule`; UTC if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance_time_zone: Option<crate::schedule::TimeZoneName>,
     /// What happens to deleted instances and disks. Not in Ganeti.
     pub bin: crate::config::bin::BinSettings,
     /// Which nodes run jobs. Not in Ganeti.

@@ -56,6 +56,11 @@ opcode! {
         max_tracked_jobs: Option<u32>,
         /// Whether instances fail over automatically from a node that is proven dead. Gantry only.
         auto_failover: Option<bool>,
+        /// When the node groups are balanced: a cron expression, times of day, or `none`. Gantry
+        /// only.
+        balance_schedule: Option<String>,
+        /// The time zone of that schedule, such as `Europe/Berlin`. Gantry only.
+        balance_time_zone: Option<String>,
         /// How long the bin keeps deleted instances and disks; 0 deletes them at once. Gantry only.
         bin_time: Option<Seconds>,
         /// Whether Ganeti's commands and version 2 of the API use the bin. Gantry only.

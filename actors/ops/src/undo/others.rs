@@ -157,6 +157,12 @@ impl Reversal<'_> {
             ["vg_name"] => {
                 self.set(&["vg_name"], json!(old.settings.vg_name.as_deref().unwrap_or("")))
             }
+            ["balance_schedule"] => {
+                self.set(&["balance_schedule"], json!(field.old.as_str().unwrap_or("none")))
+            }
+            ["balance_time_zone"] => {
+                self.set(&["balance_time_zone"], json!(field.old.as_str().unwrap_or("UTC")))
+            }
             ["bin", "time"] => self.set(&["bin_time"], json!(old.settings.bin.time.seconds())),
             ["beparams", name] => self.set(&["beparams", name], field.old.clone()),
             ["bin", "is_for_ganeti"] => self.set(&["bin_for_ganeti"], field.old.clone()),

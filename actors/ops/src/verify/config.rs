@@ -62,6 +62,11 @@ pub fn check_config(
     if let Some(problem) = check_candidate_pool(state) {
         findings.add("", problem);
     }
+    if let Err(error) = crate::workflows::is_balancing_due(state, now, now) {
+        let text = format!("scheduled balancing cannot run: {error}");
+        let fix = "upgrade Gantry on all nodes, or run `gnt-cluster modify --balance-schedule`";
+        findings.add_error(Code::ClusterCfg, "", text, fix.to_owned());
+    }
     super::receivers::check(state, &mut findings);
     if let Some(problem) =
         state.acme.as_ref().and_then(|acme| super::acme::check(&acme.status, now))

@@ -6,6 +6,7 @@
 
 mod action;
 mod apply;
+mod balancing;
 mod dispatch;
 mod emptying;
 mod handover;
@@ -19,6 +20,7 @@ mod rolling;
 
 pub use action::{Action, Answer, NodeRun, RunAnswer, StepInput, StepRequest};
 pub use apply::{check_apply, project_accounts};
+pub use balancing::{is_balancing_due, plan_scheduled_balancing};
 pub use dispatch::{check, preview, preview_request, step};
 pub(crate) use repair::find_repair_problem;
 pub use rolling::{check_continuation, other_commands_fault};

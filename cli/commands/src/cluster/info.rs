@@ -124,6 +124,10 @@ fn build_info(info: &ClusterInfo, zone: &TimeZone) -> Info {
     if cluster.settings.auto_failover {
         rows.push(("Automatic failover", Info::flag(true)));
     }
+    if let Some(schedule) = &cluster.settings.balance_schedule {
+        let zone = cluster.settings.balance_time_zone.clone().unwrap_or_default();
+        rows.push(("Balancing", Info::text(format!("{schedule} ({zone})"))));
+    }
     if cluster.settings.job_placement == JobPlacement::Spread {
         rows.push(("Jobs run on", Info::text("all master candidates with a vote")));
     }

@@ -58,6 +58,12 @@ pub(crate) struct Args {
     /// Automatically restart instances elsewhere when their node is confirmed dead
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     auto_failover: Option<Choice>,
+    /// When to balance the nodes by live migration: a cron expression, times such as 03:00, or none
+    #[arg(long, value_name = "WHEN")]
+    balance_schedule: Option<String>,
+    /// Time zone of that schedule, such as Europe/Berlin (default UTC)
+    #[arg(long, value_name = "ZONE")]
+    balance_time_zone: Option<String>,
     /// How long the bin keeps deleted instances and disks, such as 3d; 0 deletes them at once
     #[arg(long, value_name = "TIME", value_parser = parse_opcode_duration)]
     bin_time: Option<Seconds>,
@@ -129,6 +135,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         max_running_jobs: args.max_running_jobs,
         max_jobs_per_user: args.max_jobs_per_user,
         max_tracked_jobs: args.max_tracked_jobs,
+        balance_schedule: args.balance_schedule.clone(),
+        balance_time_zone: args.balance_time_zone.clone(),
         auto_failover: args.auto_failover.map(|choice| choice == Choice::Yes),
         bin_time: args.bin_time,
         bin_for_ganeti: args.bin_for_ganeti.map(|choice| choice == Choice::Yes),

@@ -42,6 +42,14 @@ pub(crate) async fn show(call: Call) -> ApiResult<Json<api::Cluster>> {
             .map(|(template, own)| (template, views::parameters(own)))
             .collect(),
         auto_failover: cluster.settings.auto_failover,
+        balance_schedule: (cluster.settings.balance_schedule.as_ref())
+            .map_or_else(|| "none".to_owned(), ToString::to_string),
+        balance_time_zone: cluster
+            .settings
+            .balance_time_zone
+            .clone()
+            .unwrap_or_default()
+            .to_string(),
         bin_time_s: cluster.settings.bin.time.seconds(),
         bin_for_ganeti: cluster.settings.bin.is_for_ganeti,
         max_running_jobs: cluster.max_running_jobs,
@@ -75,6 +83,8 @@ pub(crate) async fn update(_: Arc<Call>, patch: api::ClusterPatch) -> Opcodes {
         file_storage_dir: patch.file_storage_dir,
         shared_file_storage_dir: patch.shared_file_storage_dir,
         auto_failover: patch.auto_failover,
+        balance_schedule: patch.balance_schedule,
+        balance_time_zone: patch.balance_time_zone,
         bin_time: bin_time.map(Seconds),
         bin_for_ganeti: patch.bin_for_ganeti,
         max_running_jobs: patch.max_running_jobs,

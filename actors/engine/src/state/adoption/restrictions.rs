@@ -239,6 +239,7 @@ fn check_cluster(known: &GanetiParameters, cluster: &Cluster) -> Verdict {
     let settings = &cluster.settings;
     forbid_if(cluster.nicparams.mode == NicMode::User, "mode=user")?;
     forbid_if(settings.auto_failover, "automatic failover")?;
+    forbid_if(settings.balance_schedule.is_some(), "balancing on a schedule")?;
     forbid_if(settings.bin.time.0 > 0, "a bin")?;
     forbid_if(settings.job_placement != JobPlacement::Master, "jobs on other nodes")?;
     forbid_if(settings.master_ip.is_none(), "no master IP")?;

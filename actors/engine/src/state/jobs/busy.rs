@@ -16,7 +16,8 @@ pub fn is_busy(state: &ClusterState, instance: &Instance) -> bool {
 }
 
 /// The instances that unfinished jobs refer to.
-pub(crate) fn busy_instances(state: &ClusterState) -> BTreeSet<InstanceName> {
+#[must_use]
+pub fn busy_instances(state: &ClusterState) -> BTreeSet<InstanceName> {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
     let names = |op: &OpCode| -> Vec<InstanceName> {
         if let OpCode::BackupDrill(drill) = op {

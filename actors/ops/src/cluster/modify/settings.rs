@@ -71,6 +71,7 @@ pub(super) fn apply(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fau
     set(&mut new.shared_file_storage_dir, &op.shared_file_storage_dir.as_ref().map(trim_slashes));
     let settings = &mut new.settings;
     set(&mut settings.auto_failover, &op.auto_failover);
+    change_balancing(op, settings)?;
     set(&mut settings.bin.time, &op.bin_time.map(|time| time.0));
     set(&mut settings.bin.is_for_ganeti, &op.bin_for_ganeti);
     set(&mut settings.job_placement, &op.job_placement);
@@ -100,6 +101,19 @@ pub(super) fn apply(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fau
     change_os(op, &mut settings.os)?;
     change_collectors(op, settings)?;
     Ok(new)
+}
+
+fn change_balancing(op: &ClusterSetParams, settings: &mut ClusterSettings) -> Result<(), Fault> {
+    if let Some(text) = &op.balance_schedule {
+        let schedule = (text != "none").then(|| text.parse()).transpose();
+        settings.balance_schedule =
+            schedule.map_err(|error| wrong_input(format!("balance_schedule: {error}")))?;
+    }
+    if let Some(text) = &op.balance_time_zone {
+        let zone = text.parse().map_err(|error| wrong_input(format!("balance_time_zone: {error}")));
+        settings.balance_time_zone = Some(zone?);
+    }
+    Ok(())
 }
 
 fn change_collectors(op: &ClusterSetParams, settings: &mut ClusterSettings) -> Result<(), Fault> {

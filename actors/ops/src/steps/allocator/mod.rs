@@ -8,6 +8,7 @@
 //! This module only builds the query for an external program; the master's node agent runs it.
 
 mod answer;
+pub(crate) mod balancer;
 mod batch;
 pub(crate) mod capacity;
 mod description;

@@ -146,6 +146,16 @@ pub(super) fn find_method(
     }
 }
 
+/// Whether the instance could move now without a restart, a start or a copy of its disks.
+pub(crate) fn can_move_unnoticed(
+    state: &ClusterState,
+    reports: Reports<'_>,
+    instance: &Instance,
+) -> bool {
+    let method = find_method(state, reports, StopPolicy::Never, instance);
+    matches!(method, Ok(MoveMethod::Live | MoveMethod::Stopped)) && !has_local_disks(instance)
+}
+
 fn check_can_copy(
     state: &ClusterState,
     stops: StopPolicy,

@@ -12,6 +12,6 @@ mod planner;
 mod tests;
 
 pub use failover::choose_failover_targets;
-pub(crate) use method::{Reports, describe_newest_backup, has_local_disks};
+pub(crate) use method::{Reports, can_move_unnoticed, describe_newest_backup, has_local_disks};
 pub(crate) use opcodes::{estimate_duration, move_opcode};
 pub(crate) use planner::{Planner, sort_for_planning};

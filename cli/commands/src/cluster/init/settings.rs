@@ -389,6 +389,8 @@ impl SettingsArgs {
             os: gantry_model::config::os::OsSettings::default(),
             // There are no other nodes yet.
             auto_failover: false,
+            balance_schedule: None,
+            balance_time_zone: None,
             bin: Default::default(),
             job_placement: JobPlacement::Master,
         })

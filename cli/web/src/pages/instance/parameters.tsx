@@ -8,7 +8,8 @@ import { allows } from "../../session";
 const SUBJECTS: [string, RegExp][] = [
   ["Snapshots and start", /^(snapshot|start)_/],
   ["Rate limits", /^limit_/],
-  ["Migration and placement", /migration|failover|balance|spindle/],
+  ["Migration and placement", /migration|failover|balance|spindle|^keep_/],
+  ["PCI devices", /^pci_/],
   ["Processors and memory", /cpu|mem|numa|balloon|huge|hyperv/],
   ["Boot", /boot|firmware|kernel|initrd|root_|tpm|acpi|machine/],
   ["Disks and CDs", /disk|cdrom|floppy|scsi/],
