@@ -358,7 +358,8 @@ impl Rules<'_> {
         let defaults = &guest::cluster(self.state)?.beparams;
         let old = instance.beparams.apply_to(defaults);
         let new = changed.apply_to(defaults);
-        if instance.admin_state == AdminState::Up
+        // A suspended guest continues with what it had.
+        if (instance.admin_state == AdminState::Up || instance.suspension.is_some())
             && (new.vcpus < old.vcpus || new.maxmem < old.maxmem)
         {
             let what = if new.vcpus < old.vcpus { "vcpus" } else { "memory" };

@@ -9,7 +9,7 @@ use gantry_model::config::Nic;
 use gantry_model::config::running::Grants;
 use gantry_model::deltas::InstanceChange;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::rpc::calls::NodeCall;
+use gantry_model::rpc::calls::{MemoryAction, NodeCall};
 
 use crate::state::ClusterState;
 
@@ -25,6 +25,12 @@ impl ClusterState {
             }
             NodeCall::InstanceLoad(load) => {
                 self.change_grants(load.spec.instance, |grants| grants.record_spec(&load.spec));
+            }
+            // The guest of a snapshot gets only what is configured.
+            NodeCall::InstanceSavedMemory(call)
+                if matches!(call.action, MemoryAction::CopyFrom(_)) =>
+            {
+                self.change_grants(call.instance, |grants| *grants = Grants::default());
             }
             NodeCall::InstanceChangeOwner(call) => {
                 self.change_grants(call.spec.instance, |grants| grants.record_spec(&call.spec));

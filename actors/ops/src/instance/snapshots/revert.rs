@@ -2,7 +2,9 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
 use gantry_model::config::SnapshotState::{Ready, Reverting};
+use gantry_model::config::running::Grants;
 use gantry_model::config::{MemoryId, Suspension};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
@@ -35,8 +37,19 @@ fn check_memory(state: &ClusterState, facts: &Facts, target: &SnapshotPlan) -> R
         let node = state.name_of_node(node);
         return Err(wrong_state(format!("the memory of snapshot {name} is on node {node}")));
     }
+    // What an earlier guest was allowed to keep until its next boot may belong to others by now.
+    let configured = Instance { grants: Grants::default(), ..instance.clone() };
     let spec =
-        saved_memory::spec_to_load(state, facts, instance, MemoryId::Snapshot(snapshot.uuid))?;
+        saved_memory::spec_to_load(state, facts, &configured, MemoryId::Snapshot(snapshot.uuid))?;
+    let counted = instance.beparams.apply_to(&guest::cluster(state)?.beparams);
+    let is_larger = spec.vcpus > counted.vcpus || spec.memory.0 > counted.maxmem.into();
+    if is_larger && instance.settings.project.is_some() {
+        return Err(wrong_state(format!(
+            "the guest of snapshot {name} has {} CPU(s) and {}, which its project's quota would \
+             not count; first give the instance that much",
+            spec.vcpus, spec.memory
+        )));
+    }
     if spec.disks.iter().any(|disk| !snapshot.disks.contains(&disk.uuid)) {
         return Err(wrong_state(format!("snapshot {name} lacks a disk that its guest had")));
     }
