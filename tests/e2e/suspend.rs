@@ -90,6 +90,27 @@ fn each_revert_to_a_snapshot_with_memory_continues_the_guest() {
 
 #[test]
 #[ignore = "needs QEMU"]
+fn a_revert_gives_a_guest_neither_a_removed_interface_nor_more_than_its_quota_counts() {
+    let cluster = Cluster::with_one_node();
+    require_qemu();
+    cluster.run_line("project add shop");
+    cluster.add_instance(NAME, &["--net", "0:mode=user", "--project", "shop"]).success();
+    cluster.run_line("instance shutdown --timeout 0 web1.t");
+    cluster.run_line("instance modify -B vcpus=2 web1.t");
+    cluster.run_line("instance startup web1.t");
+    cluster.run_line("instance snapshot --with-memory web1.t live");
+    cluster.run_line("instance shutdown --timeout 0 web1.t");
+    let revert = || {
+        cluster.gantry(&["instance", "revert-snapshot", "-f", NAME, "live"]).failure(1).to_owned()
+    };
+    cluster.run_line("instance modify -B vcpus=1 web1.t");
+    assert!(revert().contains("quota would not count"), "{}", revert());
+    cluster.run_line("instance modify -B vcpus=2 --net 0:remove web1.t");
+    assert!(revert().contains("not configured"), "{}", revert());
+}
+
+#[test]
+#[ignore = "needs QEMU"]
 fn a_backup_of_a_suspended_instance_is_not_listed_as_stopped() {
     let cluster = Cluster::with_one_node();
     add_repository(&cluster, "main", &cluster.dir.join("main"));

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use gantry_hv::fake::FakeEffect;
-use gantry_model::config::{AdminState, Instance};
+use gantry_model::config::{AdminState, DiskTemplate, Instance};
 use gantry_model::messages::{StartLocally, local_path};
-use gantry_model::opcodes::{InstanceShutdown, JobStatus, NodeSetParams, OpRequest, RebootType};
+use gantry_model::opcodes::{
+    InstanceCreate, InstanceMigrate, InstanceShutdown, JobStatus, NodeSetParams, OpRequest,
+    RebootType,
+};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 
@@ -152,5 +155,26 @@ fn a_local_start_does_not_boot_a_suspended_instance() {
         let answer = agent.ask(start, Duration::from_secs(60)).await.expect("it answers");
         let fault = answer.expect_err("it is refused");
         assert!(fault.one_line().contains("is suspended"), "{fault}");
+    });
+}
+
+#[test]
+fn a_local_start_on_a_former_node_outdates_the_memory() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        let (disks, disk_template) = (Vec::new(), DiskTemplate::Diskless);
+        let create = InstanceCreate { disks, disk_template, ..ops::create("web1", NODE) };
+        cluster.client().run_ok(create).await;
+        let name = web1(&cluster).name;
+        let target_node = Some(cluster.name(MASTER).clone());
+        cluster
+            .client()
+            .run_ok(InstanceMigrate { target_node, ..InstanceMigrate::new(name) })
+            .await;
+        cluster.client().run_ok(ops::suspend("web1")).await;
+        let start = StartLocally { instance: web1(&cluster).uuid, force: true };
+        let agent = cluster.system(NODE).actor_ref::<StartLocally>(local_path());
+        agent.ask(start, Duration::from_secs(60)).await.expect("it answers").expect("it starts");
+        cluster.wait_until("the memory is given up", |_| web1(&cluster).suspension.is_none()).await;
     });
 }

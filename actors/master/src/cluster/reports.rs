@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gantry_engine::state::Command;
 use gantry_link::PeerEvent;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
@@ -112,6 +113,14 @@ impl Handler<ReportLocal> for ClusterActor {
             Err(fault) => return reply.send(Err(fault)),
         };
         let actions = self.observed.local_overrides(node).iter();
+        let outdated =
+            actions.clone().filter(|action| state.local_start_outdates_memory(node, action));
+        let give_up = |action: &LocalAction| {
+            tracing::warn!(instance = %action.name, "a local start has outdated saved memory");
+            let change = InstanceChange::Suspension(None);
+            ConfigDelta::InstanceChange { instance: action.instance, expected: None, change }
+        };
+        let deltas: Vec<_> = outdated.map(give_up).collect();
         let missed = actions.filter(|action| state.misses_local_start(action));
         let instances: Vec<_> = missed.map(|action| action.instance).collect();
         let is_primary_node =
@@ -120,13 +129,17 @@ impl Handler<ReportLocal> for ClusterActor {
         let term = self.context.term;
         let obsolete_memory = state.obsolete_memory(node, saved_memory);
         let ack = LocalReportAck { term, left, obsolete_memory };
-        if instances.is_empty() {
+        if instances.is_empty() && deltas.is_empty() {
             return reply.send(Ok(ack));
         }
         // The node repeats its report until this is in the log.
         let context = self.context.clone();
-        let forget =
-            async move { context.commit(Command::ForgetWriters { term, instances }).await };
+        let forget = async move {
+            if !deltas.is_empty() {
+                context.commit(Command::Config { term, deltas }).await?;
+            }
+            context.commit(Command::ForgetWriters { term, instances }).await
+        };
         ctx.spawn_then(forget, move |_, committed, _| reply.send(committed.map(|_| ack)));
     }
 }

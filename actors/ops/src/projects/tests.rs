@@ -245,3 +245,14 @@ fn a_guest_that_runs_although_it_is_marked_as_stopped_frees_no_quota() {
     let (_, message) = fixture.check_error(modify(json!({ "beparams": { "vcpus": 1 } })));
     assert!(message.contains("marked as stopped"), "{message}");
 }
+
+#[test]
+fn a_member_cannot_shrink_a_suspended_instance() {
+    let mut fixture = with_shop();
+    fixture.run(modify(json!({ "beparams": { "vcpus": 2 } })));
+    let shrink = modify(json!({ "beparams": { "vcpus": 1 } }));
+    assert_eq!(as_ann(&fixture, &shrink), Ok(()));
+    fixture.run(crate::samples::startup());
+    let fixture = crate::samples::saved_memory::suspended(fixture);
+    assert_eq!(as_ann(&fixture, &shrink), Err(FaultCode::WrongState));
+}

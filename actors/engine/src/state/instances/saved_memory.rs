@@ -9,7 +9,9 @@ use gantry_model::config::{AdminState, Instance, MemoryId};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::steps::{Step, StepAction};
+use gantry_model::messages::{LocalAction, LocalActionKind};
 use gantry_model::rpc::calls::NodeCall;
+use gantry_model::units::CLOCK_SKEW_MAX;
 
 use crate::state::{ClusterState, busy_instances};
 
@@ -38,6 +40,20 @@ impl ClusterState {
             })
         });
         saved
+    }
+
+    /// Whether a guest that `node` has started without the master may have changed the disks of a
+    /// suspended instance. The primary node refuses such a start while it has the memory.
+    #[must_use]
+    pub fn local_start_outdates_memory(&self, node: NodeUuid, action: &LocalAction) -> bool {
+        let Some(instance) = self.instances.get(&action.instance) else { return false };
+        let reaches_disks =
+            instance.disk_template.is_reachable_everywhere() || instance.secondary == Some(node);
+        let started_us = action.at.0.saturating_add(CLOCK_SKEW_MAX.0 * 1000);
+        action.kind == LocalActionKind::Start
+            && node != instance.primary
+            && reaches_disks
+            && instance.suspension.is_some_and(|suspension| suspension.since.0 < started_us)
     }
 
     pub(in crate::state) fn forget_memory_outdated_by(&mut self, call: &NodeCall) {
