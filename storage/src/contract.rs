@@ -19,6 +19,7 @@ pub(crate) mod grow;
 pub(crate) mod mirror;
 pub(crate) mod rename;
 pub(crate) mod snapshot;
+pub(crate) mod take_file;
 pub(crate) mod user_snapshots;
 pub(crate) mod volume_groups;
 
@@ -128,6 +129,8 @@ pub struct Capabilities<'a> {
     pub grow: Option<&'a dyn Grow>,
     /// Disks can be renamed.
     pub rename: Option<&'a dyn Rename>,
+    /// An existing file can become a disk.
+    pub take_file: Option<&'a dyn crate::TakeFile>,
     /// A disk can have a temporary snapshot to read from.
     pub snapshot: Option<&'a dyn Snapshot>,
     /// Disks can have user snapshots and be reverted to them.

@@ -10,6 +10,7 @@ mod directory;
 mod fence;
 pub(crate) mod shared_marker;
 mod snapshots;
+mod take_file;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -185,6 +186,7 @@ impl Storage for FileStorage {
         Capabilities {
             grow: Some(self),
             rename: Some(self),
+            take_file: Some(self),
             user_snapshots: Some(self),
             fence: Some(self),
             ..Capabilities::default()

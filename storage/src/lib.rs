@@ -61,6 +61,7 @@ pub use contract::grow::Grow;
 pub use contract::mirror::{Arbiter, Mirror, ObservedReplica, Suspension};
 pub use contract::rename::Rename;
 pub use contract::snapshot::Snapshot;
+pub use contract::take_file::TakeFile;
 pub use contract::user_snapshots::UserSnapshots;
 pub use contract::volume_groups::VolumeGroups;
 pub use contract::{

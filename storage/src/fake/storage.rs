@@ -511,6 +511,7 @@ impl Storage for FakeStorage {
             grow: Some(self),
             mirror,
             recorder: Some(self),
+            take_file: None,
             rename: Some(self),
             groups: None,
         }

@@ -119,6 +119,15 @@ pub fn preallocate(file: &mut File, bytes: u64) -> io::Result<()> {
     reserve(file, &[FallocateFlags::empty()], 0..bytes)
 }
 
+/// Allocates the holes of a file, if its file system can do that without writing to them.
+///
+/// # Errors
+/// As for [`preallocate`].
+pub fn reserve_holes(file: &mut File) -> io::Result<()> {
+    let bytes = file.metadata()?.len();
+    try_fallocate(file, FallocateFlags::empty(), 0..bytes).map(drop)
+}
+
 /// Grows a file to `bytes` and allocates the new range, which reads as zeros. On failure the file
 /// keeps its old length. A file that is already long enough is only flushed.
 ///

@@ -97,6 +97,9 @@ opcode! {
         src_node: Option<NodeName> as Existing,
         /// The directory of the export, or the instance of the backup; `None` is the new name.
         src_path: Option<String>,
+        /// Remove the export as soon as its data is on the disks, even if the creation then fails.
+        /// A `file` disk on the export's file system needs no copy that way. Gantry only.
+        remove_export: bool,
         /// The repository of the backup; `None` is the only one.
         repository: Option<crate::names::RepositoryName>,
         /// The id of the backup; `None` is the latest.
@@ -271,6 +274,7 @@ impl InstanceCreate {
             mode: super::CreateMode::Create,
             src_node: None,
             src_path: None,
+            remove_export: false,
             repository: None,
             backup: None,
             compress: super::Compression::None,

@@ -143,6 +143,19 @@ async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<()
     copy_dump(env, Source::Stream(&mut stream, Some(first)), Sink::Local(to), control).await
 }
 
+/// Makes the dump itself the disk, if the call allows that and the storage can do it.
+async fn take_file(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<bool, Fault> {
+    let storage = storage_of(env, &call.disk, attempted)?;
+    let is_allowed = matches!(call.direction, DumpDirection::Import { may_take_file: true, .. })
+        && call.export_node == env.node;
+    let Some(backend) = storage.capabilities().take_file.filter(|_| is_allowed) else {
+        return Ok(false);
+    };
+    let dump = open(env, env.node, &dump_file(call, false)).await;
+    let dump = Arc::new(dump.map_err(|error| transfer_fault(&error, attempted))?);
+    backend.take_file(&call.disk, &dump).await.map_err(|error| disk_fault(&error, attempted))
+}
+
 async fn dump_raw(
     env: &NodeEnv,
     call: &InstanceDump,
@@ -157,7 +170,7 @@ async fn dump_raw(
         let writes = matches!(call.direction, DumpDirection::Import { .. });
         let file = run_disk_io(env, move || File::options().read(true).write(writes).open(device));
         match call.direction {
-            DumpDirection::Import { is_blank } => {
+            DumpDirection::Import { is_blank, .. } => {
                 let target = DumpTarget::Disk { bytes, is_blank };
                 import(env, call, DumpWriter::new(file.await?, target)).await
             }
@@ -214,6 +227,7 @@ impl CallHandler for InstanceDump {
             }
             match &self.script {
                 Some(script) => dump_with_script(env, self, script, &attempted).await,
+                None if take_file(env, self, &attempted).await? => Ok(CallOutcome::default()),
                 None => dump_raw(env, self, &attempted).await,
             }
         }

@@ -9,7 +9,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{LocalProgress, run_job};
 use gantry_framework::options::SubmitArgs;
-use gantry_model::opcodes::{BackupRemove, InstanceCreate, InstanceStartup, NewJob};
+use gantry_model::opcodes::{InstanceCreate, InstanceStartup, NewJob};
 use gantry_model::search_paths::export_dir;
 
 pub(crate) use self::options::Args;
@@ -51,13 +51,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let name = create.instance_name.clone();
     let create = InstanceCreate {
         src_path: Some(export.to_string()),
+        remove_export: true,
         disks: args.disk_requests(&disks)?,
         ..create
     };
-    // In one job, so that the export is removed even if this command is not there to see the end.
     let options = args.op_options();
-    let remove = BackupRemove { instance_name: export };
-    let mut ops = vec![ctx.request(create, &options), ctx.request(remove, &options)];
+    let mut ops = vec![ctx.request(create, &options)];
     ops.extend(args.start.then(|| ctx.request(InstanceStartup::new(name.clone()), &options)));
     let created = run_job(ctx, ops, SubmitArgs::default()).await;
     report::extend_document(ctx, &settings);

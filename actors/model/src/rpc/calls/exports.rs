@@ -57,8 +57,14 @@ pub enum DumpDirection {
     Export,
     /// From a snapshot; the guest may run.
     ExportSnapshot,
-    /// To a new disk, which may read as zeros already.
-    Import { is_blank: bool },
+    /// To a new disk.
+    Import {
+        /// Whether the disk reads as zeros already.
+        is_blank: bool,
+        /// Whether the export is removed before the disk is used. Its file may then become the
+        /// disk.
+        may_take_file: bool,
+    },
 }
 
 /// Changes the exports that a node stores. Each action is idempotent.

@@ -1,5 +1,6 @@
 //! Forwards each method of the storage traits to the backend, and describes it as a command.
 
+use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use gantry_model::verify::{HealthCheck, HealthReport, Problem};
 use gantry_storage::{
     AllocatedSpace, Arbiter, Capabilities, DiskCheckpoints, DiskInfo, DiskIntent, Fence, Grow,
     ImageFormat, Mirror, ObservedReplica, PoolSpace, Providers, Rename, Snapshot, Storage,
-    Suspension, UserSnapshots, VolumeGroups, WriteRecorder,
+    Suspension, TakeFile, UserSnapshots, VolumeGroups, WriteRecorder,
 };
 
 use super::{GuardedStorage, StorageFuture};
@@ -85,6 +86,7 @@ impl Storage for GuardedStorage {
         Capabilities {
             grow: own.grow.is_some().then_some(self as &dyn Grow),
             rename: own.rename.is_some().then_some(self as &dyn Rename),
+            take_file: own.take_file.is_some().then_some(self as &dyn TakeFile),
             snapshot: own.snapshot.is_some().then_some(self as &dyn Snapshot),
             user_snapshots: own.user_snapshots.is_some().then_some(self as &dyn UserSnapshots),
             checkpoints: own.checkpoints.is_some().then_some(self as &dyn DiskCheckpoints),
@@ -223,6 +225,13 @@ impl Rename for GuardedStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> StorageFuture<'a> {
         let command = slow_change("rename", &rename.disk);
         forward!(self.rename, command, [rename], |inner| inner.rename(&rename).await)
+    }
+}
+
+impl TakeFile for GuardedStorage {
+    fn take_file<'a>(&'a self, disk: &'a Volume, file: &'a Arc<File>) -> StorageFuture<'a, bool> {
+        let command = slow_change("fill", disk);
+        forward!(self.take_file, command, [disk, file], |inner| inner.take_file(&disk, &file).await)
     }
 }
 

@@ -173,6 +173,8 @@ fn find_misplaced_field(op: &InstanceCreate) -> Option<&'static str> {
          each other"
     } else if is_remote && has_place {
         "src_node and src_path need mode import"
+    } else if op.remove_export && op.mode != CreateMode::Import {
+        "remove_export needs mode import"
     } else if op.live && !(is_restore && op.start) {
         "live needs mode restore, and start"
     } else if !is_restore && (op.repository.is_some() || op.backup.is_some()) {

@@ -98,7 +98,7 @@ impl Backup {
             instance: self.instance.clone(),
             id,
             is_live: self.is_live,
-            dumps: Dumps { node, path: id.to_string(), files },
+            dumps: Dumps { node, path: id.to_string(), files, is_removed: false },
         })
     }
 }

@@ -8,7 +8,7 @@ use gantry_model::config::os::OsScript;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
-use gantry_model::names::NodeName;
+use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::PrivateParams;
 use gantry_model::rpc::calls::{DumpDirection, InstanceDump, NodeExport};
@@ -30,6 +30,8 @@ pub(crate) struct Export {
     path: String,
     /// Whether `path` is only the name of the new instance.
     is_implied: bool,
+    /// The name under which the export is removed afterwards.
+    removal: Option<InstanceName>,
 }
 
 /// The import of an export that was found.
@@ -38,6 +40,7 @@ pub(crate) struct Export {
 pub(crate) struct Import {
     pub(super) dumps: Dumps,
     stamp: u64,
+    removal: Option<InstanceName>,
     old_name: String,
     compression: u8,
 }
@@ -50,6 +53,8 @@ pub(super) struct Dumps {
     pub(super) path: String,
     /// For each disk: the name of its dump, if it has one.
     pub(super) files: Vec<Option<String>>,
+    /// Whether they are removed before the disks are used.
+    pub(super) is_removed: bool,
 }
 
 impl Export {
@@ -58,7 +63,11 @@ impl Export {
         if path.starts_with('/') && op.src_node.is_none() {
             return Err(wrong_input("an absolute --src-dir needs --src-node"));
         }
-        Ok(Self { node: op.src_node.clone(), path, is_implied: op.src_path.is_none() })
+        let removal = op.remove_export.then(|| path.parse::<InstanceName>()).transpose();
+        let removal = removal.ok().filter(|name| name.iter().all(|name| name.as_str() == path));
+        let removal = removal
+            .ok_or_else(|| wrong_input("remove_export: src_path must be the name of an export"))?;
+        Ok(Self { node: op.src_node.clone(), path, is_implied: op.src_path.is_none(), removal })
     }
 
     pub(super) fn queries(
@@ -137,7 +146,13 @@ impl Export {
     ) -> Result<Import, Fault> {
         let (node, found) = self.find(state, facts)?;
         Ok(Import {
-            dumps: Dumps { node: node.clone(), path: found.path.clone(), files },
+            dumps: Dumps {
+                node: node.clone(),
+                path: found.path.clone(),
+                files,
+                is_removed: self.removal.is_some(),
+            },
+            removal: self.removal.clone(),
             stamp: found.stamp,
             old_name: found.config.get(INSTANCE, "name").unwrap_or_default().to_owned(),
             compression: compression_level(&op.compress, state)?,
@@ -149,8 +164,13 @@ impl Import {
     /// As in Ganeti, a failure of the `rename` script is only a warning.
     pub(super) fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let dumps = self.dumps.steps(plan, done, None, self.compression);
+        // This must not fail unnoticed, because a dump may have become a disk.
+        let removal = self.removal.clone().map(|name| {
+            let remove = NodeExport::Remove { name, except: None };
+            Step::new("remove the export", StepAction::call(self.dumps.node.uuid, remove))
+        });
         if dumps.is_empty() {
-            return dumps;
+            return Vec::from_iter(removal);
         }
         let instance = plan.instance.uuid;
         let node = plan.node.uuid;
@@ -168,6 +188,7 @@ impl Import {
             Replicas::from_volumes(plan.instance.volumes(node), node).wrap_in_promotion(dumps),
         );
         steps.push(Step::new("withdraw the export", withdraw).may_fail());
+        steps.extend(removal);
         let scripts = plan
             .scripts
             .clone()
@@ -198,7 +219,10 @@ impl Dumps {
             let call = InstanceDump {
                 disk: volume.clone(),
                 size: disk.size,
-                direction: DumpDirection::Import { is_blank: plan.is_blank(disk, done) },
+                direction: DumpDirection::Import {
+                    is_blank: plan.is_blank(disk, done),
+                    may_take_file: self.is_removed,
+                },
                 script: script
                     .and_then(|scripts| scripts.dump_call(OsScript::Import, volume, &volumes)),
                 export_node: self.node.uuid,

@@ -57,7 +57,11 @@ impl Remote {
         let node = master(state)?.as_ref().clone();
         let path = require_answer(facts, &node, &self.query())?.path.clone();
         let compression = compression_level(&op.compress, state)?;
-        Ok(Move { dumps: Dumps { node, path, files }, handshake: self.0.clone(), compression })
+        Ok(Move {
+            dumps: Dumps { node, path, files, is_removed: false },
+            handshake: self.0.clone(),
+            compression,
+        })
     }
 }
 
