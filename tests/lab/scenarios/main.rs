@@ -24,6 +24,7 @@ mod one_writer;
 mod os;
 mod packets;
 mod parameters;
+mod pci;
 mod power_loss;
 mod private;
 mod proxmox;

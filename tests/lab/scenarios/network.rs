@@ -16,8 +16,8 @@ pub(crate) struct Guest<'a> {
 
 impl<'a> Guest<'a> {
     pub(crate) fn start(master: &'a Machine, name: &'a str, options: &str, address: &str) -> Self {
-        master
-            .run(&format!("gantry instance add -s 4M --no-install -B memory=128 {options} {name}"));
+        let memory = if options.contains("-B ") { "" } else { "-B memory=128" };
+        master.run(&format!("gantry instance add -s 4M --no-install {memory} {options} {name}"));
         master.run(&format!("gantry instance startup {name}"));
         master.wait_for(&format!("timeout 5 gantry instance console {name} || true"), "READY");
         let guest = Self { master, name };

@@ -41,6 +41,9 @@ pub enum Hardware {
     XenForHvm,
     /// Like `Plain`, with an emulated watchdog. Its kernel has only the modules for LVM and DRBD.
     Watchdog,
+    /// Like `Kvm`, with an IOMMU and three network cards on one hub. The third has SR-IOV. Its
+    /// kernel has only the modules for them.
+    Pci,
     /// Like `Plain`, with the programs of Debian 13: Ganeti 3.1 and QEMU 10, but no Ceph or Xen.
     Ganeti,
     /// Like `Plain`, with the storage of Debian 13: Ceph 18, Gluster 11, RAID, iSCSI and multipath.
@@ -64,6 +67,7 @@ impl Hardware {
             Self::XenForPvh => vec![("GANTRY_LAB_XEN", "single"), ("GANTRY_LAB_SVM", "1")],
             Self::XenForHvm => vec![("GANTRY_LAB_XEN", "multi"), ("GANTRY_LAB_SVM", "1")],
             Self::Watchdog => vec![("GANTRY_LAB_WATCHDOG", "1")],
+            Self::Pci => vec![("GANTRY_LAB_PCI", "1"), ("GANTRY_LAB_CPUS", "1")],
             Self::Ganeti => vec![("GANTRY_LAB_GANETI", "1")],
             Self::Storage => vec![("GANTRY_LAB_STORAGE", "1")],
             Self::Zfs => vec![("GANTRY_LAB_ZFS", "1")],
