@@ -163,7 +163,7 @@ pub enum Controller {
     Balloon,
     /// The random number generator.
     Rng,
-    /// An AHCI controller besides that of the chipset, for disks with [`DiskPort::Sata`].
+    /// The controller of disks with [`DiskPort::Sata`]. It is added even if the chipset has one.
     Sata,
     /// The controller of SCSI disks and CD drives.
     Scsi,
