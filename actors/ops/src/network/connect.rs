@@ -72,12 +72,13 @@ fn check_replacement(
     Ok(format_names(users))
 }
 
-/// Returns the query whether a node has the bridge, or `None` if no guest would need one.
-fn bridge_query(op: &NetworkConnect, state: &ClusterState) -> Option<FactQuery> {
+/// Returns the query for a node's addresses and for the bridge, if the mode has one. `None` if the
+/// cluster has no real guests.
+fn link_query(op: &NetworkConnect, state: &ClusterState) -> Option<FactQuery> {
     let has_real_guests = state.cluster.as_ref()?.has_real_guests();
-    let check = HealthCheck { bridges: vec![op.network_link.clone()], ..HealthCheck::default() };
-    (has_real_guests && op.network_mode.link_kind().is_interface())
-        .then(|| FactQuery::HealthCheck(Box::new(check)))
+    let bridge = op.network_mode.link_kind().is_interface().then(|| op.network_link.clone());
+    let check = HealthCheck { bridges: Vec::from_iter(bridge), ..HealthCheck::default() };
+    has_real_guests.then(|| FactQuery::HealthCheck(Box::new(check)))
 }
 
 /// Returns the online nodes of the connection's group that can run guests.
@@ -94,7 +95,7 @@ fn bridge_warning(
     facts: &Facts,
     plan: &Connection,
 ) -> Option<String> {
-    let query = bridge_query(op, state)?;
+    let query = link_query(op, state)?;
     let lacking = online_hosts(state, plan).into_iter().filter(|node| {
         let Some(Fact::HealthReport(report)) = facts.get(node.uuid, &query) else { return false };
         let mut problems = report.problems.iter();
@@ -127,7 +128,7 @@ impl LogicalUnit for NetworkConnect {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let plan = Connection::find(state, &self.network_name, &self.group_name)?;
-        let Some(query) = bridge_query(self, state) else { return Ok(Vec::new()) };
+        let Some(query) = link_query(self, state) else { return Ok(Vec::new()) };
         Ok(online_hosts(state, &plan).iter().map(|node| (node.uuid, query.clone())).collect())
     }
 

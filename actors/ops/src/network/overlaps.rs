@@ -102,7 +102,8 @@ pub(crate) fn addresses_on_link<'a>(
     link: &'a NicParams,
 ) -> impl Iterator<Item = Address> + 'a {
     let is_on_link = |interface: &str| match link.mode {
-        NicMode::Routed => true,
+        // A virtual function can reach any interface of a node, through the card or the switch.
+        NicMode::Routed | NicMode::Sriov => true,
         // The node joins a VLAN of a bridge through an interface such as `br0.100`.
         _ => interface
             .strip_prefix(link.link.as_str())
