@@ -13,7 +13,8 @@ use gantry_model::config::drills::drill_copy_name;
 use gantry_model::config::firewall::AntiSpoof;
 use gantry_model::config::images::image_name_of;
 use gantry_model::config::{
-    AdminState, DetachedDisk, DiskTemplate, FirmwareDisk, Instance, SettingChanges, cloud_init,
+    AdminState, DetachedDisk, DiskTemplate, FirmwareDisk, Instance, NicMode, SettingChanges,
+    cloud_init,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::DiskUuid;
@@ -426,6 +427,14 @@ impl Rules<'_> {
             return Err(forbidden(format!("project {} may not use the network {name}", self.name)));
         }
         let network = self.state.find_network(name)?;
+        let mut links =
+            self.state.groups.values().filter_map(|one| one.networks.get(&network.uuid));
+        if links.any(|link| link.mode == NicMode::Sriov) {
+            return Err(forbidden(format!(
+                "network {name} uses SR-IOV, with which a guest could take any IP address; only \
+                 an administrator can add such an interface"
+            )));
+        }
         let has_pool = network.subnet.is_some() || network.subnet6.is_some();
         let allowed = NicRequest {
             network: nic.network.clone(),
