@@ -115,6 +115,14 @@ impl Affinity {
     pub fn is_empty(&self) -> bool {
         self.apart.is_empty() && self.together.is_none()
     }
+
+    /// Names the rules that would keep two instances both together and apart.
+    #[must_use]
+    pub fn find_contradiction(&self, other: &Self) -> Option<String> {
+        let together = self.together.as_ref().filter(|_| self.together == other.together)?;
+        let apart = self.apart.intersection(&other.apart).next()?;
+        Some(format!("keep_together {together} and keep_apart {apart} contradict each other"))
+    }
 }
 
 /// When an instance starts, if several start together.

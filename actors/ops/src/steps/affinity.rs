@@ -11,7 +11,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::names::{AffinityName, join_names};
+use gantry_model::names::AffinityName;
 
 use crate::{format_names, wrong_input};
 
@@ -37,6 +37,13 @@ impl<'a> Rules<'a> {
         rules
     }
 
+    /// The other instances that a rule keeps together with this one.
+    pub(crate) fn companions(&self, instance: &Instance) -> Vec<&'a Instance> {
+        let members =
+            instance.settings.affinity.together.as_ref().and_then(|r| self.together.get(r));
+        members.into_iter().flatten().copied().filter(|other| other.uuid != instance.uuid).collect()
+    }
+
     /// Describes each rule that the instance breaks if `node` is its primary node.
     pub(crate) fn find_broken(&self, instance: &Instance, node: NodeUuid) -> Vec<String> {
         let affinity = &instance.settings.affinity;
@@ -49,9 +56,18 @@ impl<'a> Rules<'a> {
             let others = others_where(self.apart.get(rule), true)?;
             Some(format!("it shares its node with {others}, against rule {rule}"))
         });
+        let is_within = |nodes: [NodeUuid; 2], rule| {
+            let mut members = self.together.get(rule).into_iter().flatten();
+            members.all(|member| nodes.contains(&member.primary))
+        };
         let together = affinity.together.iter().filter_map(|rule| {
             let others = others_where(self.together.get(rule), false)?;
-            Some(format!("it is on another node than {others}, against rule {rule}"))
+            // The instances of a rule move one after the other.
+            Some(if node != instance.primary && is_within([node, instance.primary], rule) {
+                format!("rule {rule} holds again once these follow it: {others}")
+            } else {
+                format!("it is on another node than {others}, against rule {rule}")
+            })
         });
         apart.chain(together).collect()
     }
@@ -69,18 +85,14 @@ pub(crate) fn warnings(state: &ClusterState, instance: &Instance, node: NodeUuid
 /// Refuses rules that no placement could follow.
 pub(crate) fn check_consistent(state: &ClusterState, instance: &Instance) -> Result<(), Fault> {
     let affinity = &instance.settings.affinity;
-    let Some(together) = &affinity.together else { return Ok(()) };
-    let rules = Rules::new(state);
-    let companions = rules.together.get(together).into_iter().flatten();
-    for other in companions.filter(|other| other.uuid != instance.uuid) {
-        let shared = Vec::from_iter(affinity.apart.intersection(&other.settings.affinity.apart));
-        if !shared.is_empty() {
-            return Err(wrong_input(format!(
-                "settings: keep_together {together} and keep_apart {} contradict each other, \
-                 because instance {} has both too",
-                join_names(shared),
-                other.name
-            )));
+    if affinity.together.is_none() {
+        return Ok(());
+    }
+    for other in Rules::new(state).companions(instance) {
+        if let Some(contradiction) = affinity.find_contradiction(&other.settings.affinity) {
+            let name = &other.name;
+            let text = format!("settings: {contradiction}, because instance {name} has both too");
+            return Err(wrong_input(text));
         }
     }
     Ok(())

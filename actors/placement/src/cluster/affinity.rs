@@ -104,6 +104,16 @@ impl Layout {
         })
     }
 
+    /// Whether one of these instances breaks a rule of either kind.
+    #[must_use]
+    pub fn has_broken_rule(&self, cluster: &Cluster, instances: &[InstanceIdx]) -> bool {
+        instances.iter().any(|&instance| {
+            let node = self.placement(instance).primary;
+            self.breaks_apart_rule(cluster, instance, node)
+                || self.companions(cluster, instance).any(|(_, other)| other.primary != node)
+        })
+    }
+
     /// Whether balancing has instances to bring together, however good the score is.
     #[must_use]
     pub fn has_split_rule(&self, cluster: &Cluster) -> bool {

@@ -6,7 +6,7 @@ use gantry_framework::options::JobArgs;
 use gantry_model::config::is_reserved_word;
 use gantry_model::names::AffinityName;
 
-use super::members;
+use super::members::{self, Member};
 
 /// Create a rule, or add instances to one
 ///
@@ -52,5 +52,32 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             )));
         }
     }
+    check_rule(&members::query(ctx, &[]).await?, &members, &args)?;
     members::store(ctx, members, &args.job).await
+}
+
+/// Each instance has its own job, so a refusal of one would leave the rule with the others.
+fn check_rule(all: &[Member], changed: &[Member], args: &Args) -> Result<(), CommandError> {
+    let rule = &args.rule;
+    let has_other_kind = |Member { affinity, .. }: &Member| {
+        if args.apart {
+            affinity.together.as_ref() == Some(rule)
+        } else {
+            affinity.apart.contains(rule)
+        }
+    };
+    if all.iter().any(has_other_kind) {
+        let kind = if args.apart { "together" } else { "apart" };
+        let text = format!("rule {rule} keeps instances {kind}; choose another name");
+        return Err(CommandError::argument(text));
+    }
+    for member in changed {
+        for other in changed.iter().chain(all).filter(|other| other.name != member.name) {
+            if let Some(contradiction) = member.affinity.find_contradiction(&other.affinity) {
+                let text = format!("{contradiction} for {} and {}", member.name, other.name);
+                return Err(CommandError::argument(text));
+            }
+        }
+    }
+    Ok(())
 }

@@ -77,6 +77,9 @@ pub async fn balance_cluster(ctx: &mut Context<'_>, own: BalanceArgs) -> Result<
     }
     let Some(solution) = solution.filter(|solution| !solution.steps.is_empty()) else {
         ctx.set_document(json!({ "moves": [] }));
+        if start.layout.has_broken_rule(&cluster, &group.instances) {
+            ctx.print_line("No possible move repairs the rules; see `gantry affinity list`.")?;
+        }
         return ctx.print_line("No move would improve the balance.");
     };
 

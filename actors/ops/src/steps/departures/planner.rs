@@ -11,8 +11,9 @@ use super::method::{
     Reports, describe_newest_backup, find_method, has_local_disks, is_on_dead_node,
 };
 use crate::async_replica::switchover;
+use crate::format_names;
 use crate::steps::allocator::capacity::Capacity;
-use crate::steps::{cdrom, guest};
+use crate::steps::{affinity, cdrom, guest};
 
 /// Plans one instance after the other. Each takes resources that later ones cannot have.
 pub(crate) struct Planner<'a> {
@@ -20,6 +21,7 @@ pub(crate) struct Planner<'a> {
     reports: Reports<'a>,
     rules: DepartureRules,
     capacity: Capacity<'a>,
+    affinity: affinity::Rules<'a>,
 }
 
 /// Running guests come first, and among them those that can only go to their secondary node.
@@ -38,7 +40,7 @@ impl<'a> Planner<'a> {
         leaving: &[NodeUuid],
     ) -> Result<Self, Fault> {
         let capacity = Capacity::new(state, &|node| reports.node(node), leaving)?;
-        Ok(Self { state, reports, rules, capacity })
+        Ok(Self { state, reports, rules, capacity, affinity: affinity::Rules::new(state) })
     }
 
     /// Plans a move to another node of the instance's group.
@@ -85,7 +87,9 @@ impl<'a> Planner<'a> {
             method => method.map_err(|obstacle| obstacle.to_string()),
         };
         let planned = method.and_then(|method| {
+            let split = self.check_companions(instance)?;
             let (target, conflict) = choose(&mut self.capacity)?;
+            let conflict = conflict.or(split);
             if matches!(method, MoveMethod::Start | MoveMethod::Restart { .. }) {
                 check_isos(self.state, instance, &target).map_err(|fault| fault.message)?;
             }
@@ -112,6 +116,32 @@ impl<'a> Planner<'a> {
             }
             Err(reason) => Departure::Stays { reason },
         }
+    }
+
+    /// Describes the conflict if the instance must leave others of its rule behind. That needs
+    /// permission if one of them keeps running, because only then does the rule serve a purpose.
+    fn check_companions(&self, instance: &Instance) -> Result<Option<String>, String> {
+        let Self { state, reports, rules, .. } = *self;
+        let Some(rule) = &instance.settings.affinity.together else { return Ok(None) };
+        let mut staying = self.affinity.companions(instance);
+        staying.retain(|other| {
+            other.primary == instance.primary
+                && find_method(state, reports, rules.stops, other).is_err()
+        });
+        let Some(names) = format_names(staying.iter().map(|other| &other.name)) else {
+            return Ok(None);
+        };
+        let conflict = format!("it leaves {names} behind, against rule {rule}");
+        let keeps_running = |other: &&Instance| {
+            rules.stops == StopPolicy::Never
+                && !(rules.suspends && reports.can_suspend(state, other))
+                && !is_on_dead_node(state, other)
+                && reports.is_up(state, other)
+        };
+        if !rules.ignore_soft_errors && staying.iter().any(keeps_running) {
+            return Err(format!("{conflict}; --ignore-soft-errors accepts that"));
+        }
+        Ok(Some(conflict))
     }
 }
 

@@ -96,3 +96,20 @@ fn a_guest_that_cannot_be_suspended_is_not_stopped_without_permission() {
     let found = plan(&fixture, DepartureRules { suspends: true, ..DepartureRules::default() });
     assert!(found.starts_with("stays: it is paused after a disk error"), "{found}");
 }
+
+#[test]
+fn a_guest_leaves_a_running_instance_of_its_rule_behind_only_with_permission() {
+    let mut fixture = with_movable();
+    fixture.run(modify(json!({ "settings": { "keep_together": "shop" } })));
+    fixture.seed += 1;
+    let companion = json!({
+        "instance_name": "app", "disk_template": "diskless", "os_type": "noop", "pnode": "node2",
+        "start": true, "settings": { "keep_together": "shop" },
+    });
+    fixture.run(op("INSTANCE_CREATE", companion));
+    let app = fixture.nodes.guests.values_mut().find(|guest| guest.name.as_str() == "app");
+    app.expect("it runs").state = GuestState::IoError;
+    assert_plan(&fixture, StopPolicy::Never, "stays: it leaves app behind, against rule shop");
+    let accepting = DepartureRules { ignore_soft_errors: true, ..DepartureRules::default() };
+    assert_eq!(plan(&fixture, accepting), "moves live: it leaves app behind, against rule shop");
+}
