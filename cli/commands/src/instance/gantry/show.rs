@@ -7,6 +7,7 @@ use gantry_framework::listing::vocabulary::status_word;
 use gantry_framework::output::facts::{Fact, fact, print_facts};
 use gantry_framework::output::time::format_time;
 use gantry_model::messages::{DiskDetails, InstanceDetails, NicDetails, os_label};
+use gantry_model::names::join_names;
 use gantry_model::params::ParamRef;
 use gantry_model::units::MiB;
 
@@ -96,6 +97,7 @@ fn describe_hardware(instance: &InstanceDetails) -> Vec<Fact> {
     for (index, nic) in instance.nics.iter().enumerate() {
         facts.push((format!("Interface {index}"), describe_nic(nic)));
     }
+    facts.push(fact("PCI devices", join_names(&instance.settings.pci_devices)));
     facts
 }
 
@@ -126,6 +128,8 @@ fn describe_care(ctx: &Context<'_>, instance: &InstanceDetails) -> Vec<Fact> {
         fact("Snapshots", snapshots.join(", ")),
         fact("Last backup", last_backup.as_deref().unwrap_or("never")),
         fact("Project", settings.project.as_ref().map_or("", |project| project.as_str())),
+        fact("Kept apart by", join_names(&settings.affinity.apart)),
+        fact("Kept together by", join_names(&settings.affinity.together)),
         fact("Tags", instance.tags.join(", ")),
         fact("Protected", if settings.protected { "yes" } else { "" }),
         fact("Notes", &settings.notes),
