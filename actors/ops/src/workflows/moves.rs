@@ -149,6 +149,8 @@ impl Moves<'_> {
         let mut step = WorkflowStep { progress, ..WorkflowStep::default() };
         step.info(format!("Executing jobset {n_started} of {n_sets}, {} jobs", set.len()));
         for planned in set {
+            let [from, to] = [&planned.from, &planned.to].map(join_names);
+            step.info(format!("Moving {} from {from} to {to}", planned.instance));
             let ops = planned.ops.iter().cloned().map(OpRequest::from).collect();
             step.submit(planned.instance.as_str(), ops);
         }

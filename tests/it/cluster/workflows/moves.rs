@@ -74,7 +74,7 @@ fn a_watch_gets_every_log_entry_once() {
                 break;
             }
         }
-        assert_eq!(serials, [1, 2, 3, 4, 5, 6]);
+        assert_eq!(serials, Vec::from_iter(1..=9));
         assert_each_move_ran_once(&cluster, workflow).await;
     });
 }
