@@ -41,7 +41,7 @@ pub mod xen;
 pub use console::{CONSOLE_BUFFER_BYTES, Console, ConsoleHub};
 pub use contract::capabilities::{
     Balloon, Capabilities, ConsoleStream, DeviceId, DiskResize, Enlarge, GraphicalConsole,
-    GuestAgent, GuestPorts, Hotplug, NewDevice, Pause, Reset, SerialConsole, Throttle,
+    GuestAgent, GuestPorts, Hotplug, NewDevice, Pause, PciPools, Reset, SerialConsole, Throttle,
 };
 pub use contract::epoch::{outcome_for_other_epoch, outcome_without_guest, unknown_outcome};
 pub use contract::fleecing::{

@@ -469,7 +469,9 @@ impl Fixture {
             FactQuery::NetworkSurvey { .. } => {
                 Fact::NetworkSurvey(Box::new(self.surveys.get(&node).cloned().unwrap_or_default()))
             }
-            FactQuery::PciFunctions => Fact::PciFunctions(crate::samples::pci::host_functions()),
+            FactQuery::PciFunctions => {
+                Fact::PciFunctions(crate::samples::pci::host_functions(&self.nodes.pci_guests))
+            }
             FactQuery::StorageUnits { .. } => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),

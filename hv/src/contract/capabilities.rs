@@ -6,9 +6,11 @@ use std::net::IpAddr;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::machine::{DiskDevice, NicDevice};
+use gantry_model::config::pci::PciDevice;
 use gantry_model::config::{GuestSpec, Nic, RateLimits, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid};
 use gantry_model::messages::OpenedDisplay;
+use gantry_model::names::InstanceName;
 use gantry_model::units::MiB;
 use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;
@@ -58,6 +60,14 @@ pub struct Capabilities<'a> {
     pub agent: Option<&'a dyn GuestAgent>,
     /// The hypervisor knows more about reaching a guest than the spec of its last start says.
     pub ports: Option<&'a dyn GuestPorts>,
+    /// Guests can have PCI devices from pools.
+    pub pci_pools: Option<&'a dyn PciPools>,
+}
+
+/// Gives guests the PCI devices of their pools.
+pub trait PciPools: Send + Sync {
+    /// Lists the devices that guests have or are about to get, each with its instance.
+    fn list_assigned(&self) -> BoxFuture<'_, Result<Vec<(PciDevice, InstanceName)>, HvError>>;
 }
 
 /// Shortcuts to the optional traits. They fail with [`HvError::Unsupported`] if a trait is missing.

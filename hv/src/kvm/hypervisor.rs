@@ -550,6 +550,7 @@ impl Hypervisor for KvmHypervisor {
             disk_resize: Some(self),
             live_migration: Some(self),
             saved_memory: Some(self),
+            pci_pools: Some(self),
             quiesce: Some(self),
             live_copy: Some(self),
             fleecing: Some(self),

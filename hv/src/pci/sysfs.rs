@@ -164,6 +164,7 @@ fn read_function(dir: &Path, address: HostPciAddress) -> io::Result<HostFunction
         has_reset: dir.join("reset").exists(),
         is_behind_bridge: parent.is_some_and(|name| name.parse::<HostPciAddress>().is_ok()),
         host_use: None,
+        guest: None,
     };
     function.host_use = match function.driver.as_deref() {
         _ if is_set(&dir.join("sriov_numvfs")) => Some(HostUse::VirtualFunctions),

@@ -51,6 +51,8 @@ fn a_whole_card_serves_one_guest_after_the_other() {
 
     // After this change the master counts the card as free, so only the node can refuse it.
     lab.run("gantry instance modify --pci-devices none web1");
+    let remove = "gantry pci modify --remove-device lab1.example=02:00.0 cards";
+    lab.assert_fails(remove, "instance web1 has 0000:02:00.0");
     lab.kill_daemon();
     lab.start_daemon();
     lab.run(&format!("gantry instance add -s 4M --no-install {options} web2"));

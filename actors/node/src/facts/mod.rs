@@ -392,7 +392,9 @@ async fn query_pci_functions(env: &NodeEnv) -> Result<Fact, Fault> {
     let machine = Arc::clone(&env.machine);
     let scanned = env.run_quick(attempted, move || machine.scan_pci()).await;
     let scanned = scanned.map_err(|error| pool_fault(&error, attempted))?;
-    scanned.map(Fact::PciFunctions).map_err(|error| guest_fault(&error, attempted))
+    let mut functions = scanned.map_err(|error| guest_fault(&error, attempted))?;
+    crate::hypervisor::pci::add_guests(&env.hypervisor_actors, &mut functions).await?;
+    Ok(Fact::PciFunctions(functions))
 }
 
 async fn query_image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {

@@ -6,6 +6,7 @@ mod guest_table;
 mod handle;
 mod incoming;
 mod outgoing;
+pub(crate) mod pci;
 mod polls;
 mod registry;
 pub(crate) mod saved_memory;

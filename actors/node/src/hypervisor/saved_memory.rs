@@ -50,6 +50,6 @@ pub(crate) async fn discard_all(
     Ok(())
 }
 
-fn working_hypervisors(hypervisors: &HypervisorActors) -> Vec<&HypervisorHandle> {
+pub(super) fn working_hypervisors(hypervisors: &HypervisorActors) -> Vec<&HypervisorHandle> {
     hypervisors.all().iter().filter(|handle| handle.fault().is_none()).collect()
 }

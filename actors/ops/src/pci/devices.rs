@@ -25,6 +25,41 @@ pub(super) fn store_step(verb: &str, name: &PciPoolName, pool: Option<&PciPool>)
     Step::new(format!("{verb} pool {name}"), StepAction::change(delta))
 }
 
+/// Asks those `nodes` for their functions that are not offline.
+pub(super) fn query_functions(
+    state: &ClusterState,
+    nodes: impl IntoIterator<Item = NodeUuid>,
+) -> Vec<(NodeUuid, FactQuery)> {
+    let mut nodes = BTreeSet::from_iter(nodes);
+    nodes.retain(|node| state.nodes.get(node).is_some_and(|node| !node.offline));
+    nodes.into_iter().map(|node| (node, FactQuery::PciFunctions)).collect()
+}
+
+/// Fails if a guest has a device that `old` has and `new` lacks. The pool would count its other
+/// devices wrongly, and another pool could count on this one.
+pub(super) fn check_removed_are_free(
+    state: &ClusterState,
+    facts: &Facts,
+    old: &PciPool,
+    new: Option<&PciPool>,
+) -> Result<(), Fault> {
+    for (uuid, devices) in &old.nodes {
+        let Some(node) = state.nodes.get(uuid).filter(|node| !node.offline) else { continue };
+        let left = new.map_or(&[][..], |new| new.devices_on(*uuid));
+        for device in devices.iter().filter(|old| !left.iter().any(|new| new.overlaps(old))) {
+            let all = require_answer(facts, node, &TypedQuery::pci_functions())?;
+            let mut functions = all.iter().filter(|one| device.has_function(one.address));
+            if let Some(guest) = functions.find_map(|function| function.guest.as_ref()) {
+                return Err(wrong_state(format!(
+                    "instance {guest} has {device} of node {}; stop it first",
+                    node.name
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// The devices that an opcode adds to a pool.
 #[derive(Clone, Copy)]
 pub(super) struct Additions<'a> {

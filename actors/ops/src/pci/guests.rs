@@ -95,6 +95,15 @@ pub(crate) fn check_free(
     Ok(())
 }
 
+/// The error for a new instance whose devices no node can provide.
+pub(crate) fn shortage_on_all_nodes(demand: &PciDemand) -> Fault {
+    let needs = demand.iter().map(|(pool, n_needed)| format!("{n_needed} of pool {pool}"));
+    shortage(format!(
+        "no node has enough free PCI devices: {}; `gantry pci show` lists them",
+        join_names(needs)
+    ))
+}
+
 fn shortage(text: String) -> Fault {
     Fault::new(FaultCode::InsufficientResources, text).with_detail(FaultDetail::NoPciDevice)
 }

@@ -10,7 +10,7 @@ use gantry_model::names::{PciPoolName, join_names};
 use gantry_model::opcodes::PciPoolSetParams;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::devices::{Additions, lock_pools, store_step};
+use super::devices::{Additions, check_removed_are_free, lock_pools, query_functions, store_step};
 use crate::{LogicalUnit, node, wrong_input, wrong_state};
 
 fn additions(op: &PciPoolSetParams) -> Additions<'_> {
@@ -32,7 +32,14 @@ impl LogicalUnit for PciPoolSetParams {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        additions(self).queries(state)
+        let mut queries = additions(self).queries(state)?;
+        for named in &self.remove_devices {
+            let uuid = node::find(state, &named.node)?.uuid;
+            if queries.iter().all(|(asked, _)| *asked != uuid) {
+                queries.extend(query_functions(state, [uuid]));
+            }
+        }
+        Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<PciPool, Fault> {
@@ -49,6 +56,7 @@ impl LogicalUnit for PciPoolSetParams {
         new.nodes.retain(|_, devices| !devices.is_empty());
         let new = additions(self).add_to(state, facts, name, Some(new))?;
         check_guests_keep_devices(state, name, old, &new)?;
+        check_removed_are_free(state, facts, old, Some(&new))?;
         Ok(new)
     }
 
@@ -57,7 +65,7 @@ impl LogicalUnit for PciPoolSetParams {
     }
 }
 
-/// A guest keeps a device that leaves its pool, but must be able to restart on its node.
+/// An instance that should run must be able to restart on its node.
 fn check_guests_keep_devices(
     state: &ClusterState,
     name: &PciPoolName,

@@ -4,11 +4,12 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::NicParams;
 use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::PciPoolRemove;
-use gantry_model::rpc::facts::Facts;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::devices::{lock_pools, store_step};
+use super::devices::{check_removed_are_free, lock_pools, query_functions, store_step};
 use crate::steps::guest;
 use crate::{LogicalUnit, format_names, wrong_state};
 
@@ -19,7 +20,11 @@ impl LogicalUnit for PciPoolRemove {
         Ok(lock_pools())
     }
 
-    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<(), Fault> {
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Ok(query_functions(state, state.find_pci_pool(&self.name)?.nodes.keys().copied()))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
         let instances = super::list::describe(state, &self.name)?.instances;
         let mut users = Vec::from_iter(instances.iter().map(|name| format!("instance {name}")));
         let names_pool = |params: &NicParams| params.pci_pool().as_ref() == Some(&self.name);
@@ -31,7 +36,7 @@ impl LogicalUnit for PciPoolRemove {
         }
         match format_names(users) {
             Some(users) => Err(wrong_state(format!("pool {} is used by {users}", self.name))),
-            None => Ok(()),
+            None => check_removed_are_free(state, facts, state.find_pci_pool(&self.name)?, None),
         }
     }
 

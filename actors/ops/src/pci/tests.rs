@@ -1,9 +1,11 @@
 //! Tests of pools, and of the instances that take devices from them.
 
+use gantry_model::config::Address;
 use gantry_model::opcodes::OpCode;
+use gantry_model::verify::HealthReport;
 use serde_json::{Value, json};
 
-use crate::fixture::{Fixture, node_id};
+use crate::fixture::{FakeNodes, Fixture, node_id};
 use crate::samples::model::{modify, op};
 use crate::samples::pci::with_pools;
 
@@ -58,7 +60,11 @@ fn the_allocator_chooses_a_node_with_a_free_device() {
     fixture.seed += 1;
     let web2 = fixture.state.find_instance("web2").expect("created");
     assert_eq!(web2.primary, node_id(3));
-    assert_refused(&fixture, with_gpu("web3", None, true), "too few free PCI devices");
+    assert_refused(
+        &fixture,
+        with_gpu("web3", None, true),
+        "no node has enough free PCI devices: 1 of pool gpu",
+    );
 }
 
 #[test]
@@ -88,4 +94,33 @@ fn a_pool_keeps_what_its_instances_need() {
     assert_refused(&fixture, remove("node2=03:00.0"), "these instances: web1");
     fixture.check(&remove("node3=03:00.0")).expect("unused");
     assert_refused(&fixture, op("PCI_POOL_REMOVE", json!({ "name": "gpu" })), "instance web1");
+}
+
+#[test]
+fn a_pool_keeps_the_device_that_a_guest_has() {
+    let mut fixture = with_pools(Fixture::new());
+    fixture.nodes.pci_guests.insert("05:10.0".parse().unwrap(), "web1".parse().unwrap());
+    let remove =
+        |device| op("PCI_POOL_SET_PARAMS", json!({ "name": "fast", "remove_devices": [device] }));
+    let expected = "instance web1 has 0000:05:10.0 of node node2";
+    assert_refused(&fixture, remove("node2=05:10.0"), expected);
+    assert_refused(&fixture, op("PCI_POOL_REMOVE", json!({ "name": "fast" })), expected);
+    fixture.check(&remove("node2=05:10.2")).expect("unused");
+}
+
+#[test]
+fn a_network_of_virtual_functions_reserves_the_addresses_of_nodes() {
+    let mut fixture = with_pools(Fixture::new());
+    fixture.run(op("CLUSTER_SET_PARAMS", json!({ "enabled_hypervisors": ["fake", "kvm"] })));
+    let addresses = [("eth7.100".to_owned(), "10.7.0.1".parse().unwrap())].into();
+    let report = HealthReport { addresses, ..FakeNodes::healthy_report() };
+    fixture.nodes.health_reports.insert(node_id(2), report);
+    fixture.run(op("NETWORK_ADD", json!({ "network_name": "lan", "network": "10.7.0.0/24" })));
+    let connection = json!({
+        "network_name": "lan", "group_name": "default",
+        "network_mode": "sriov", "network_link": "fast",
+    });
+    fixture.run(op("NETWORK_CONNECT", connection));
+    let network = fixture.state.find_network(&"lan".parse().unwrap()).expect("added");
+    assert!(network.external_addresses().contains(Address("10.7.0.1".parse().unwrap())));
 }

@@ -1,6 +1,9 @@
 //! Sample opcodes for pools of PCI devices, and the devices of the fixture's nodes.
 
-use gantry_model::config::pci::{HostFunction, HostUse, VirtualFunction};
+use std::collections::BTreeMap;
+
+use gantry_model::config::pci::{HostFunction, HostPciAddress, HostUse, VirtualFunction};
+use gantry_model::names::InstanceName;
 use serde_json::json;
 
 use super::Sample;
@@ -9,7 +12,7 @@ use crate::fixture::Fixture;
 
 /// What every node has: two graphics cards on buses 3 and 4, and a network card on bus 5 with two
 /// virtual functions.
-pub(crate) fn host_functions() -> Vec<HostFunction> {
+pub(crate) fn host_functions(guests: &BTreeMap<HostPciAddress, InstanceName>) -> Vec<HostFunction> {
     let function = |address: &str, class, group| HostFunction {
         address: address.parse().expect("valid"),
         ids: "8086:10c9/8086:0000".parse().expect("valid"),
@@ -22,6 +25,7 @@ pub(crate) fn host_functions() -> Vec<HostFunction> {
         has_reset: true,
         is_behind_bridge: true,
         host_use: None,
+        guest: guests.get(&address.parse().expect("valid")).cloned(),
     };
     let card = HostFunction {
         is_interface_up: true,

@@ -52,6 +52,9 @@ const COLUMNS: &[Column<ScannedFunction>] = &[
     column!("driver", "Driver", Text, |row| optional(row.function.driver.as_deref())),
     column!("interface", "Interface", Text, |row| optional(row.function.interface.as_deref())),
     column!("pool", "Pool", Text, |row| optional(row.pool.as_ref().map(|pool| pool.as_str()))),
+    column!("guest", "Guest", Text, |row| {
+        optional(row.function.guest.as_ref().map(|guest| guest.as_str()))
+    }),
     column!("obstacle", "Obstacle", Text, |row| optional(row.obstacle.as_deref())),
 ];
 

@@ -4,11 +4,14 @@
 //! nothing else has to survive a crash of the daemon. The kernel is a second guard: only one
 //! process can open an IOMMU group.
 
-use gantry_host::Command;
-use gantry_model::config::pci::HostFunction;
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, run_blocking};
+use gantry_model::config::pci::{HostFunction, PciDevice};
 use gantry_model::config::{GuestSpec, MacAddress};
+use gantry_model::names::InstanceName;
 
 use super::records::GuestRecord;
+use crate::contract::capabilities::PciPools;
 use crate::error::HvError;
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::KvmHypervisor;
@@ -153,20 +156,37 @@ impl NicSetup<'_> {
     }
 }
 
-/// The devices of all guests except that of `own`.
-fn find_holders(base: &std::path::Path, own: &RunDir) -> Result<Holders, HvError> {
-    let mut holders = Holders::new();
-    for dir in RunDir::list(base)?.iter().filter(|dir| dir.instance() != own.instance()) {
+impl PciPools for KvmHypervisor {
+    fn list_assigned(&self) -> BoxFuture<'_, Result<Vec<(PciDevice, InstanceName)>, HvError>> {
+        let base = self.config.base.clone();
+        Box::pin(async move {
+            let list = move || Ok(read_assigned(&RunDir::list(&base)?));
+            let listed = run_blocking(&*self.config.blocking, list).await;
+            listed.map_err(|source| HvError::NoThread { source })?
+        })
+    }
+}
+
+fn read_assigned(dirs: &[RunDir]) -> Vec<(PciDevice, InstanceName)> {
+    let mut assigned = Vec::new();
+    for dir in dirs {
         // If a record is unreadable, its guest still has the IOMMU group open.
         if let Ok(Some(record)) = dir.read_record()
             && !matches!(dir.read_exit(), Ok(Some(_)))
         {
-            holders.extend(
-                record.pci.into_iter().map(|one| (one.device, record.spec.name.to_string())),
-            );
+            let name = record.spec.name;
+            assigned.extend(record.pci.into_iter().map(|one| (one.device, name.clone())));
         }
     }
-    Ok(holders)
+    assigned
+}
+
+/// The devices of all guests except that of `own`.
+fn find_holders(base: &std::path::Path, own: &RunDir) -> Result<Holders, HvError> {
+    let mut dirs = RunDir::list(base)?;
+    dirs.retain(|dir| dir.instance() != own.instance());
+    let assigned = read_assigned(&dirs).into_iter();
+    Ok(assigned.map(|(device, name)| (device, name.to_string())).collect())
 }
 
 /// The devices of the guest's pools that are open although no record names them. The `known`

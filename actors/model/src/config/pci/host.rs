@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{HostPciAddress, PciDevice, PciFunction, PciIds};
-use crate::names::{NodeName, PciPoolName};
+use crate::names::{InstanceName, NodeName, PciPoolName};
 
 /// The base class of network controllers.
 const NETWORK_CLASS: u32 = 0x02;
@@ -33,6 +33,8 @@ pub struct HostFunction {
     /// Whether a bridge is in front of it, which can reset the whole bus.
     pub is_behind_bridge: bool,
     pub host_use: Option<HostUse>,
+    /// The instance whose guest has it now.
+    pub guest: Option<InstanceName>,
 }
 
 /// Where an SR-IOV virtual function comes from.

@@ -20,6 +20,7 @@ fn function(at: &str, group: u32) -> HostFunction {
         has_reset: true,
         is_behind_bridge: true,
         host_use: None,
+        guest: None,
     }
 }
 

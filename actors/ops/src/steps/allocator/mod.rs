@@ -40,7 +40,7 @@ use gantry_placement::request::{Answer, AnswerResult, NewInstance, Request, run}
 use self::description::{describe, describe_constraints, describe_new_instance};
 use crate::instance::settings::with_changes;
 use crate::last_stage;
-use crate::pci::guests::{check_free, demand_of_request};
+use crate::pci::guests::{check_free, check_present, demand_of_request, shortage_on_all_nodes};
 use crate::steps::guest;
 use crate::steps::policy::check_request;
 
@@ -99,6 +99,11 @@ pub(crate) fn eligible_nodes<'a>(
     let has_devices = |node: &&Arc<Node>| check_free(state, node, None, &demand).is_ok();
     if nodes.iter().any(has_devices) {
         nodes.retain(has_devices);
+    } else if !nodes.is_empty() {
+        nodes.retain(|node| !op.start && check_present(state, node, &demand).is_ok());
+        if nodes.is_empty() {
+            return Err(shortage_on_all_nodes(&demand));
+        }
     }
     super::cdrom::prefer_nodes_with_isos(op, state, &mut nodes);
     Ok(nodes)
