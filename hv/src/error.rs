@@ -46,6 +46,9 @@ pub enum HvError {
         /// The accepted values, or the setting that the value conflicts with.
         reason: String,
     },
+    /// The guest could join any VLAN.
+    #[error("an interface with mode=sriov needs a vlan")]
+    NoPortVlan,
     /// Every device that the pool has on this node is taken or unusable.
     #[error("pool {pool} has no device for the guest: {reasons}")]
     NoPciDevice { pool: gantry_model::names::PciPoolName, reasons: String },
@@ -345,6 +348,7 @@ impl HvError {
             | Self::WouldShrink { .. }
             | Self::StartedWithout { .. }
             | Self::NotResized { .. }
+            | Self::NoPortVlan
             | Self::NoConsole { .. } => FaultCode::WrongState,
             Self::NoPciDevice { .. } => FaultCode::InsufficientResources,
             Self::StaleEpoch { .. } => FaultCode::StaleToken,

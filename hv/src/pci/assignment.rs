@@ -18,6 +18,15 @@ pub struct PciAssignment {
     pub port: Option<VirtualPort>,
 }
 
+impl PciAssignment {
+    /// The port as it is named now. Since the start, its interface may have got another name, and
+    /// after a reboot the virtual function may not exist.
+    pub(crate) fn current_port(&self, host: &[HostFunction]) -> Option<VirtualPort> {
+        let (interface, index) = find_port(&self.device, host)?;
+        Some(VirtualPort { nic: self.port.as_ref()?.nic, interface, index })
+    }
+}
+
 /// Where the MAC address and the VLAN of a virtual function are set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

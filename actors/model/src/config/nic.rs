@@ -44,8 +44,9 @@ pub enum NicError {
     /// The mode cannot carry a VLAN tag.
     #[error("vlan cannot be used with mode {0}")]
     NoVlans(NicMode),
-    #[error("vlan must be a single number with mode {0}")]
-    NoTrunk(NicMode),
+    /// Without a VLAN of its own, a virtual function passes whatever tags its guest sets.
+    #[error("vlan must be a single number with mode {0}, or the guest could join any VLAN")]
+    NoSingleVlan(NicMode),
     #[error("mac {0:?} is not a unicast MAC address such as aa:00:00:12:34:56")]
     BadMac(String),
 }
@@ -97,8 +98,8 @@ impl NicParams {
         if !vlans.is_empty() && !features.has_vlans {
             return Err(NicError::NoVlans(self.mode));
         }
-        if is_pool && !vlans.tagged.is_empty() {
-            return Err(NicError::NoTrunk(self.mode));
+        if is_pool && (vlans.untagged.is_none() || !vlans.tagged.is_empty()) {
+            return Err(NicError::NoSingleVlan(self.mode));
         }
         Ok(())
     }

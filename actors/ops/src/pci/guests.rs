@@ -25,7 +25,7 @@ fn check_kind(state: &ClusterState, name: &PciPoolName, wanted: PciPoolKind) -> 
         ))),
         PciPoolKind::Sriov => Err(wrong_input(format!(
             "pci_devices: pool {name} has the virtual functions of a network card; an interface \
-             with mode=sriov,link={name} takes one"
+             with mode=sriov,link={name} and a vlan takes one"
         ))),
     }
 }

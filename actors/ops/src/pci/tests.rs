@@ -81,7 +81,8 @@ fn a_virtual_function_is_only_given_as_a_nic() {
     let fixture = with_gpu_guest();
     let whole = modify(json!({ "settings": { "pci_devices": "fast" } }));
     assert_refused(&fixture, whole, "mode=sriov,link=fast");
-    let nic = |pool| modify(json!({ "nics": [["add", { "mode": "sriov", "link": pool }]] }));
+    let nic =
+        |pool| modify(json!({ "nics": [["add", { "mode": "sriov", "link": pool, "vlan": "7" }]] }));
     assert_refused(&fixture, nic("gpu"), "has no virtual functions");
     fixture.check(&nic("fast")).expect("two are free");
 }
@@ -118,9 +119,18 @@ fn a_network_of_virtual_functions_reserves_the_addresses_of_nodes() {
     fixture.run(op("NETWORK_ADD", json!({ "network_name": "lan", "network": "10.7.0.0/24" })));
     let connection = json!({
         "network_name": "lan", "group_name": "default",
-        "network_mode": "sriov", "network_link": "fast",
+        "network_mode": "sriov", "network_link": "fast", "network_vlan": "100",
     });
     fixture.run(op("NETWORK_CONNECT", connection));
     let network = fixture.state.find_network(&"lan".parse().unwrap()).expect("added");
     assert!(network.external_addresses().contains(Address("10.7.0.1".parse().unwrap())));
+}
+
+#[test]
+fn a_virtual_function_needs_one_vlan() {
+    let fixture = with_gpu_guest();
+    for vlan in ["", ":7:8", ".7:8"] {
+        let nic = json!({ "mode": "sriov", "link": "fast", "vlan": vlan });
+        assert_refused(&fixture, modify(json!({ "nics": [["add", nic]] })), "a single number");
+    }
 }

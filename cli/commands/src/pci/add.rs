@@ -11,7 +11,7 @@ use gantry_model::opcodes::PciPoolAdd;
 /// Create a pool of devices that are interchangeable for their guests
 ///
 /// `gantry pci scan` lists the addresses. An instance asks for a device with `--pci-devices POOL`,
-/// and for a virtual function of a network card with `--net N:mode=sriov,link=POOL`.
+/// and for a virtual function of a network card with `--net N:mode=sriov,link=POOL,vlan=ID`.
 ///
 /// Example: gantry pci add --device node1=03:00.0 --device node2=41:00.0 gpu
 #[derive(Clone, Debug, clap::Args)]

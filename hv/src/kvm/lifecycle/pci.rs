@@ -5,7 +5,7 @@
 //! process can open an IOMMU group.
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Command, run_blocking};
+use gantry_host::{Blocking, Command, run_blocking};
 use gantry_model::config::pci::{HostFunction, PciDevice};
 use gantry_model::config::{GuestSpec, MacAddress};
 use gantry_model::names::InstanceName;
@@ -83,7 +83,8 @@ impl KvmHypervisor {
             self.in_run_dir(dir, move |_| PciBus::local().prepare_for_guest(&device)).await?;
             let Some(port) = port else { continue };
             for nic in record.spec.nics.iter().filter(|nic| nic.uuid == port.nic) {
-                self.nic_setup().configure_port(port, nic.mac, parse_vlans(nic)?.untagged).await?;
+                let vlan = parse_vlans(nic)?.untagged.ok_or(HvError::NoPortVlan)?;
+                self.nic_setup().configure_port(port, nic.mac, Some(vlan)).await?;
             }
         }
         Ok(())
@@ -104,7 +105,7 @@ impl KvmHypervisor {
         let holders = self.in_run_dir(dir, move |dir| find_holders(&base, dir)).await?;
         let is_free = |own: &&PciAssignment| holders.iter().all(|(held, _)| *held != own.device);
         let free: Vec<PciAssignment> = record.pci.iter().filter(is_free).cloned().collect();
-        self.nic_setup().clear_ports(&free).await;
+        self.nic_setup().clear_ports(&*self.config.blocking, &free).await;
         Ok(())
     }
 
@@ -128,7 +129,8 @@ impl KvmHypervisor {
 }
 
 impl NicSetup<'_> {
-    /// The card then drops what the guest sends from another MAC address or with a VLAN tag.
+    /// The card then drops what the guest sends from another MAC address and, only if there is a
+    /// `vlan`, what it sends with a tag.
     async fn configure_port(
         &self,
         port: &VirtualPort,
@@ -146,10 +148,15 @@ impl NicSetup<'_> {
 
     /// Removes the guest's MAC addresses from the card. It would otherwise keep the packets for
     /// them when the guest runs on another node.
-    pub(crate) async fn clear_ports(&self, assignments: &[PciAssignment]) {
-        for port in assignments.iter().filter_map(|assignment| assignment.port.as_ref()) {
-            // After a reboot, the virtual function may not exist, and then has no address.
-            if let Err(error) = self.configure_port(port, MacAddress::default(), None).await {
+    pub(crate) async fn clear_ports(&self, blocking: &dyn Blocking, assignments: &[PciAssignment]) {
+        if assignments.iter().all(|assignment| assignment.port.is_none()) {
+            return;
+        }
+        let Ok(Ok(host)) = run_blocking(blocking, || PciBus::local().scan()).await else {
+            return tracing::warn!("could not read the PCI devices to clear a virtual function");
+        };
+        for port in assignments.iter().filter_map(|assignment| assignment.current_port(&host)) {
+            if let Err(error) = self.configure_port(&port, MacAddress::default(), None).await {
                 tracing::warn!(%error, "could not clear a virtual function");
             }
         }

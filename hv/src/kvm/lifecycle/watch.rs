@@ -529,7 +529,7 @@ impl Watcher {
             );
         }
         let record = self.shared.record();
-        taps.clear_ports(&record.pci).await;
+        taps.clear_ports(&*self.shared.blocking, &record.pci).await;
         if let Err(error) =
             clean_up_after_exit(&*self.shared.blocking, &self.shared.dir, &record).await
         {
