@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_hv::fake::FakeEffect;
 use gantry_model::config::{AdminState, DiskTemplate, Instance};
-use gantry_model::messages::{StartLocally, local_path};
+use gantry_model::messages::{StartLocally, StopLocally, local_path};
 use gantry_model::opcodes::{
     InstanceCreate, InstanceMigrate, InstanceShutdown, JobStatus, NodeSetParams, OpRequest,
     RebootType,
@@ -176,5 +176,15 @@ fn a_local_start_on_a_former_node_outdates_the_memory() {
         let agent = cluster.system(NODE).actor_ref::<StartLocally>(local_path());
         agent.ask(start, Duration::from_secs(60)).await.expect("it answers").expect("it starts");
         cluster.wait_until("the memory is given up", |_| web1(&cluster).suspension.is_none()).await;
+
+        // The node repeats its report, which says nothing about the next suspension.
+        let stop =
+            StopLocally { instance: web1(&cluster).uuid, force: true, timeout: Default::default() };
+        let agent = cluster.system(NODE).actor_ref::<StopLocally>(local_path());
+        agent.ask(stop, Duration::from_secs(60)).await.expect("it answers").expect("it stops");
+        cluster.client().run_ok(ops::startup("web1")).await;
+        cluster.client().run_ok(ops::suspend("web1")).await;
+        tokio::time::sleep(Duration::from_secs(700)).await;
+        assert!(web1(&cluster).suspension.is_some());
     });
 }

@@ -88,6 +88,9 @@ pub(crate) struct ClusterActor {
     observed: Arc<ObservedState>,
     /// Counts changes of the observed state, except for new node measurements.
     observed_version: u64,
+    /// The numbers of each node's ended local actions that have been applied to saved memory. Nodes
+    /// repeat them, and they say nothing about memory that was saved after their first report.
+    applied_local_actions: BTreeMap<NodeUuid, BTreeSet<u64>>,
     baselines: changed_instances::Baselines,
     query_pool: QueryPool,
     n_event_watchers: usize,
@@ -131,6 +134,7 @@ impl ClusterActor {
             locks,
             observed: Arc::default(),
             observed_version: 0,
+            applied_local_actions: BTreeMap::new(),
             baselines: changed_instances::Baselines::default(),
             query_pool: QueryPool::default(),
             n_event_watchers: 0,

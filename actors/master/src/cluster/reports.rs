@@ -1,5 +1,7 @@
 //! Maintains the observed state from node reports and connection events.
 
+use std::collections::BTreeSet;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +12,8 @@ use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
-    ChangeStamp, ConfirmMaster, LocalAction, LocalReportAck, QueryStamp, Report, ReportAck,
-    ReportAnswer, ReportLocal,
+    ChangeStamp, ConfirmMaster, LocalAction, LocalActionOutcome, LocalReportAck, QueryStamp,
+    Report, ReportAck, ReportAnswer, ReportLocal,
 };
 use gantry_model::names::NodeName;
 use gantry_model::rpc::report::ReportEvent;
@@ -113,8 +115,12 @@ impl Handler<ReportLocal> for ClusterActor {
             Err(fault) => return reply.send(Err(fault)),
         };
         let actions = self.observed.local_overrides(node).iter();
-        let outdated =
-            actions.clone().filter(|action| state.local_start_outdates_memory(node, action));
+        let applied = self.applied_local_actions.entry(node).or_default();
+        let outdated = actions.clone().filter(|action| {
+            !applied.contains(&action.number) && state.local_start_outdates_memory(node, action)
+        });
+        let ended = actions.clone().filter(|action| action.end != LocalActionOutcome::Open);
+        let ended: BTreeSet<u64> = ended.map(|action| action.number).collect();
         let give_up = |action: &LocalAction| {
             tracing::warn!(instance = %action.name, "a local start has outdated saved memory");
             let change = InstanceChange::Suspension(None);
@@ -130,6 +136,7 @@ impl Handler<ReportLocal> for ClusterActor {
         let obsolete_memory = state.obsolete_memory(node, saved_memory);
         let ack = LocalReportAck { term, left, obsolete_memory };
         if instances.is_empty() && deltas.is_empty() {
+            *applied = ended;
             return reply.send(Ok(ack));
         }
         // The node repeats its report until this is in the log.
@@ -140,7 +147,12 @@ impl Handler<ReportLocal> for ClusterActor {
             }
             context.commit(Command::ForgetWriters { term, instances }).await
         };
-        ctx.spawn_then(forget, move |_, committed, _| reply.send(committed.map(|_| ack)));
+        ctx.spawn_then(forget, move |actor, committed, _| {
+            if committed.is_ok() {
+                actor.applied_local_actions.insert(node, ended);
+            }
+            reply.send(committed.map(|_| ack));
+        });
     }
 }
 

@@ -13,7 +13,7 @@ use gantry_model::rpc::facts::Facts;
 use gantry_model::rpc::report::GuestState;
 
 use crate::steps::{cdrom, guest, saved_memory};
-use crate::wrong_state;
+use crate::{format_names, wrong_state};
 
 /// Returns the spec with which the guest continues, if its node can run it.
 pub(super) fn check(
@@ -31,12 +31,35 @@ pub(super) fn check(
              --paused and --no-remember"
         )));
     }
+    check_other_nodes_answer(state, facts, instance)?;
     let spec = saved_memory::spec_to_load(state, facts, instance, memory)
         .map_err(|fault| saved_memory::with_advice(fault, &advice(name)))?;
     let node = guest::primary(state, instance)?;
     let used = spec.balloon.unwrap_or(spec.memory);
     guest::check_can_run(state, facts, node, &cdrom::spec_for_query(&spec), used)?;
     Ok(spec)
+}
+
+/// A node that is cut off may have started the guest locally, and cannot report that.
+fn check_other_nodes_answer(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Result<(), Fault> {
+    let asked = guest::other_node_queries(state, instance);
+    let asked = asked.filter_map(|(node, _)| state.nodes.get(&node)).filter(|node| !node.offline);
+    let silent = asked.filter(|node| guest::reported_guest(facts, instance, node).is_err());
+    let Some(names) = format_names(silent.map(|node| &node.name)) else { return Ok(()) };
+    if instance.disks.is_empty() {
+        return Ok(());
+    }
+    Err(wrong_state(format!(
+        "the saved memory of instance {} may be outdated, because these nodes can write to its \
+         disks and do not answer: {names}; wait for them, or mark them offline if nobody has \
+         started it there; {}",
+        instance.name,
+        advice(&instance.name)
+    )))
 }
 
 fn advice(name: &InstanceName) -> String {

@@ -7,7 +7,7 @@ use gantry_model::jobs::steps::StepAction;
 use gantry_model::opcodes::OpCode;
 use uuid::Uuid;
 
-use crate::fixture::{Fixture, NOW, all_steps, web1};
+use crate::fixture::{Fixture, NOW, all_steps, node_id, web1};
 use crate::samples::saved_memory::{suspend, suspended};
 use crate::samples::{self, grow};
 use crate::steps::saved_memory::suspension_delta;
@@ -71,4 +71,12 @@ fn the_state_forgets_the_memory_if_a_step_changes_a_disk_after_all() {
 fn a_stopped_instance_cannot_be_suspended() {
     let (_, text) = Fixture::with_instance().check_error(suspend());
     assert!(text.ends_with("it is not running"), "{text}");
+}
+
+#[test]
+fn a_guest_does_not_continue_while_a_node_that_reaches_its_disks_is_silent() {
+    let mut fixture = suspended(samples::with_mirrored());
+    fixture.unreachable.insert(node_id(3));
+    let (_, message) = fixture.check_error(samples::startup());
+    assert!(message.contains("do not answer: node3"), "{message}");
 }
