@@ -229,6 +229,8 @@ opcode! {
         iallocator: Option<String>,
         /// Fail over if the instance cannot be migrated.
         allow_failover: bool,
+        /// Refuse a failover if the guest runs, whatever else allows it. Gantry only.
+        never_restart: bool,
         /// Migrate even if the instance policy does not allow the instance.
         ignore_ipolicy: bool,
         /// Migrate even between different versions of the hypervisor.
@@ -311,6 +313,7 @@ impl InstanceMigrate {
             target_node: None,
             iallocator: None,
             allow_failover: false,
+            never_restart: false,
             ignore_ipolicy: false,
             ignore_hvversions: false,
             allow_runtime_changes: true,

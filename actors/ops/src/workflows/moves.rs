@@ -74,6 +74,14 @@ pub(super) fn step(
     }
 }
 
+/// An instance may start between the check of its move and the job.
+fn forbid_restart(mut op: OpCode) -> OpCode {
+    if let OpCode::InstanceMigrate(migrate) = &mut op {
+        migrate.never_restart = true;
+    }
+    op
+}
+
 fn succeed() -> Action {
     Action::stop(WorkflowStep::default(), WorkflowStop::Succeeded)
 }
@@ -151,7 +159,8 @@ impl Moves<'_> {
         for planned in set {
             let [from, to] = [&planned.from, &planned.to].map(join_names);
             step.info(format!("Moving {} from {from} to {to}", planned.instance));
-            let ops = planned.ops.iter().cloned().map(OpRequest::from).collect();
+            let ops =
+                planned.ops.iter().cloned().map(forbid_restart).map(OpRequest::from).collect();
             step.submit(planned.instance.as_str(), ops);
         }
         Action::commit(step)

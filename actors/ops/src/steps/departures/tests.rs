@@ -113,3 +113,15 @@ fn a_guest_leaves_a_running_instance_of_its_rule_behind_only_with_permission() {
     let accepting = DepartureRules { ignore_soft_errors: true, ..DepartureRules::default() };
     assert_eq!(plan(&fixture, accepting), "moves live: it leaves app behind, against rule shop");
 }
+
+#[test]
+fn a_migration_that_must_not_restart_a_running_guest_refuses_to_fail_over() {
+    let mut fixture = with_mirrored();
+    fixture.run(modify(json!({ "beparams": { "always_failover": true } })));
+    let migrate = |never_restart| {
+        op("INSTANCE_MIGRATE", json!({ "instance_name": "web1", "never_restart": never_restart }))
+    };
+    fixture.check(&migrate(false)).expect("it fails over");
+    let (_, message) = fixture.check_error(migrate(true));
+    assert!(message.contains("would restart it"), "{message}");
+}
