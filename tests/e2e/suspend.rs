@@ -94,9 +94,9 @@ fn a_revert_gives_a_guest_neither_a_removed_interface_nor_more_than_its_quota_co
     let cluster = Cluster::with_one_node();
     require_qemu();
     cluster.run_line("project add shop");
-    cluster.add_instance(NAME, &["--net", "0:mode=user", "--project", "shop"]).success();
+    cluster.add_instance(NAME, &["--project", "shop"]).success();
     cluster.run_line("instance shutdown --timeout 0 web1.t");
-    cluster.run_line("instance modify -B vcpus=2 web1.t");
+    cluster.run_line("instance modify -B vcpus=2 --net add:mode=user web1.t");
     cluster.run_line("instance startup web1.t");
     cluster.run_line("instance snapshot --with-memory web1.t live");
     cluster.run_line("instance shutdown --timeout 0 web1.t");
@@ -107,6 +107,28 @@ fn a_revert_gives_a_guest_neither_a_removed_interface_nor_more_than_its_quota_co
     assert!(revert().contains("quota would not count"), "{}", revert());
     cluster.run_line("instance modify -B vcpus=2 --net 0:remove web1.t");
     assert!(revert().contains("not configured"), "{}", revert());
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn a_revert_gives_a_guest_no_iso_that_its_project_may_not_use() {
+    let cluster = Cluster::with_one_node();
+    require_qemu();
+    let iso = cluster.dir.join("private.iso");
+    let mut content = vec![0; 1 << 20];
+    content[0x8001..0x8006].copy_from_slice(b"CD001");
+    std::fs::write(&iso, content).expect("written");
+    cluster.run_line("project add shop");
+    cluster.add_instance(NAME, &["--project", "shop"]).success();
+    cluster.run_line(&format!("image add --name private {}", iso.display()));
+    cluster.run_line("instance shutdown --timeout 0 web1.t");
+    cluster.run_line("instance modify -H cdrom_image_path=image:private web1.t");
+    cluster.run_line("instance startup web1.t");
+    cluster.run_line("instance snapshot --with-memory web1.t live");
+    cluster.run_line("instance shutdown --timeout 0 web1.t");
+    cluster.run_line("instance modify --cdrom eject web1.t");
+    let refused = cluster.gantry(&["instance", "revert-snapshot", "-f", NAME, "live"]);
+    assert!(refused.failure(1).contains("has the ISO private,"), "{refused}");
 }
 
 #[test]

@@ -5,11 +5,12 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
 use gantry_model::config::SnapshotState::{Ready, Reverting};
 use gantry_model::config::running::Grants;
-use gantry_model::config::{MemoryId, Suspension};
+use gantry_model::config::{GuestSpec, MemoryId, Suspension};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::opcodes::InstanceRevertSnapshot;
+use gantry_model::params::HvParams;
 use gantry_model::rpc::calls::{MemoryAction, SnapshotAction};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
@@ -50,10 +51,31 @@ fn check_memory(state: &ClusterState, facts: &Facts, target: &SnapshotPlan) -> R
             spec.vcpus, spec.memory
         )));
     }
+    check_isos(state, instance, &spec)?;
     if spec.disks.iter().any(|disk| !snapshot.disks.contains(&disk.uuid)) {
         return Err(wrong_state(format!("snapshot {name} lacks a disk that its guest had")));
     }
     Ok(())
+}
+
+/// A member must not get back an ISO that the instance has lost and its project may not use.
+fn check_isos(state: &ClusterState, instance: &Instance, saved: &GuestSpec) -> Result<(), Fault> {
+    let Some(project) = &instance.settings.project else { return Ok(()) };
+    let project = state.find_project(project)?;
+    let configured = guest::spec(state, instance, saved.epoch)?;
+    let configured: Vec<&str> = stored_isos(&configured).collect();
+    let is_allowed = |iso: &&str| {
+        configured.contains(iso) || project.images.iter().any(|image| image.as_str() == *iso)
+    };
+    let Some(iso) = stored_isos(saved).find(|iso| !is_allowed(iso)) else { return Ok(()) };
+    Err(wrong_state(format!("the saved guest has the ISO {iso}, which its project may not use")))
+}
+
+/// The names of the guest's ISOs that come from the image store.
+fn stored_isos(spec: &GuestSpec) -> impl Iterator<Item = &str> {
+    let kvm = if let HvParams::Kvm(params) = &spec.hvparams { Some(params) } else { None };
+    let isos = kvm.into_iter().flat_map(|params| params.stored_isos());
+    isos.map(|iso| iso.split_once('@').map_or(iso, |(name, _uuid)| name))
 }
 
 impl LogicalUnit for InstanceRevertSnapshot {
