@@ -107,6 +107,12 @@ impl LockName {
         Self { level: LockLevel::Cluster, member: LockMember::One(format!("repository:{name}")) }
     }
 
+    /// The exports with this name, on any node.
+    #[must_use]
+    pub fn export(name: &str) -> Self {
+        Self { level: LockLevel::Cluster, member: LockMember::One(format!("export:{name}")) }
+    }
+
     /// An image of the cluster, existing or not.
     #[must_use]
     pub fn image(name: &str) -> Self {

@@ -97,7 +97,7 @@ opcode! {
         src_node: Option<NodeName> as Existing,
         /// The directory of the export, or the instance of the backup; `None` is the new name.
         src_path: Option<String>,
-        /// Remove the export as soon as its data is on the disks, even if the creation then fails.
+        /// Remove the export once the instance exists, and before it starts.
         /// A `file` disk on the export's file system needs no copy that way. Gantry only.
         remove_export: bool,
         /// The repository of the backup; `None` is the only one.

@@ -87,13 +87,25 @@ fn an_import_recreates_the_same_instance() {
 }
 
 #[test]
-fn an_import_locks_only_its_instance_while_it_copies() {
+fn an_import_locks_only_its_instance_and_its_export_while_it_copies() {
     let op = import(json!({}));
     let planned = all_steps(&op, &with_export().check(&op).expect("accepted"));
     let before = planned.iter().take_while(|step| !step.name.starts_with("import disk"));
     let instance_lock = (LockName::instance(&crate::fixture::web1()), LockMode::Exclusive);
     let kept = before.filter_map(|step| step.keeps.clone()).last();
-    assert_eq!(kept, Some(vec![(LockName::bgl(), LockMode::Shared), instance_lock]));
+    let export_lock = (LockName::export("web1"), LockMode::Shared);
+    assert_eq!(kept, Some(vec![(LockName::bgl(), LockMode::Shared), instance_lock, export_lock]));
+}
+
+#[test]
+fn an_export_is_removed_after_the_registration_and_has_no_other_reader() {
+    let op = import(json!({ "remove_export": true }));
+    let planned = all_steps(&op, &with_export().check(&op).expect("accepted"));
+    let position = |name| planned.iter().position(|step| step.name == name).expect(name);
+    let registration = position("add instance web1");
+    assert_eq!(position("remove the export"), registration + 1);
+    let kept = planned[registration].keeps.as_ref().expect("it releases locks");
+    assert!(kept.contains(&(LockName::export("web1"), LockMode::Exclusive)), "{kept:?}");
 }
 
 #[test]

@@ -302,7 +302,9 @@ fn a_job_that_does_not_name_its_rule_sets_keeps_only_those_that_it_uses() {
         assert!(!releases.is_empty(), "{}", change.summary());
         for kept in releases {
             let mut kept: Vec<LockName> = kept.into_iter().map(|(name, _)| name).collect();
-            kept.retain(|name| name.level == LockLevel::Cluster);
+            kept.retain(|name| {
+                name.level == LockLevel::Cluster && *name != LockName::export("web1")
+            });
             kept.sort();
             assert_eq!(kept, expected, "{}", change.summary());
         }

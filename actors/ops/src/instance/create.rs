@@ -580,6 +580,7 @@ impl Plan {
             *message = format!("{}\n{message}", mirrored::in_sync_message(instance));
         }
         steps.push(register);
+        steps.extend(self.content.removal_step());
         if self.starts {
             steps.push(begin_first_run_step(self));
             let start = guest::start_step(&self.spec, &self.node, false);

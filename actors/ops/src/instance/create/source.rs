@@ -102,7 +102,8 @@ impl Source {
     /// The lock that protects the source for as long as the job runs.
     pub(super) fn lock(&self, state: &ClusterState) -> Option<(LockName, LockMode)> {
         match self {
-            Self::Empty | Self::Install | Self::Adopt | Self::Export(_) | Self::Remote(_) => None,
+            Self::Empty | Self::Install | Self::Adopt | Self::Remote(_) => None,
+            Self::Export(export) => Some(export.lock()),
             Self::Backup(backup) => backup.lock(state),
             Self::Clone(source) => Some(source.lock()),
         }
@@ -276,6 +277,12 @@ impl Content {
             Self::Clone(filling) => return filling.steps(&plan.instance, done, n_before),
         };
         (steps, None)
+    }
+
+    /// The step that removes the source once the instance exists, if that was requested.
+    pub(super) fn removal_step(&self) -> Option<Step> {
+        let Self::Export(import) = self else { return None };
+        import.removal_step()
     }
 
     /// The restore, if its guest starts before the disks are filled.

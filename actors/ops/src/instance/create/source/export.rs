@@ -7,6 +7,7 @@ use gantry_model::config::exports::section::INSTANCE;
 use gantry_model::config::os::OsScript;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Step, StepAction, StepRecord};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceCreate;
@@ -53,7 +54,7 @@ pub(super) struct Dumps {
     pub(super) path: String,
     /// For each disk: the name of its dump, if it has one.
     pub(super) files: Vec<Option<String>>,
-    /// Whether they are removed before the disks are used.
+    /// Whether they are removed before a guest uses the disks.
     pub(super) is_removed: bool,
 }
 
@@ -68,6 +69,13 @@ impl Export {
         let removal = removal
             .ok_or_else(|| wrong_input("remove_export: src_path must be the name of an export"))?;
         Ok(Self { node: op.src_node.clone(), path, is_implied: op.src_path.is_none(), removal })
+    }
+
+    /// A file that becomes a disk must have no other reader.
+    pub(super) fn lock(&self) -> (LockName, LockMode) {
+        let name = self.path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        let mode = if self.removal.is_some() { LockMode::Exclusive } else { LockMode::Shared };
+        (LockName::export(name), mode)
     }
 
     pub(super) fn queries(
@@ -161,16 +169,23 @@ impl Export {
 }
 
 impl Import {
+    /// The step that follows the registration, before which the export may be the only copy.
+    pub(super) fn removal_step(&self) -> Option<Step> {
+        let name = self.removal.clone()?;
+        let hint = format!(
+            "the instance exists, and may share its disks with the export; run `gnt-backup remove \
+             {name}` before you start it"
+        );
+        let remove =
+            StepAction::call(self.dumps.node.uuid, NodeExport::Remove { name, except: None });
+        Some(Step::new("remove the export", remove).with_failure_hint(hint))
+    }
+
     /// As in Ganeti, a failure of the `rename` script is only a warning.
     pub(super) fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let dumps = self.dumps.steps(plan, done, None, self.compression);
-        // This must not fail unnoticed, because a dump may have become a disk.
-        let removal = self.removal.clone().map(|name| {
-            let remove = NodeExport::Remove { name, except: None };
-            Step::new("remove the export", StepAction::call(self.dumps.node.uuid, remove))
-        });
         if dumps.is_empty() {
-            return Vec::from_iter(removal);
+            return dumps;
         }
         let instance = plan.instance.uuid;
         let node = plan.node.uuid;
@@ -188,7 +203,6 @@ impl Import {
             Replicas::from_volumes(plan.instance.volumes(node), node).wrap_in_promotion(dumps),
         );
         steps.push(Step::new("withdraw the export", withdraw).may_fail());
-        steps.extend(removal);
         let scripts = plan
             .scripts
             .clone()
@@ -221,7 +235,8 @@ impl Dumps {
                 size: disk.size,
                 direction: DumpDirection::Import {
                     is_blank: plan.is_blank(disk, done),
-                    may_take_file: self.is_removed,
+                    // A script would change the export through the disk.
+                    may_take_file: self.is_removed && plan.scripts.is_none(),
                 },
                 script: script
                     .and_then(|scripts| scripts.dump_call(OsScript::Import, volume, &volumes)),
