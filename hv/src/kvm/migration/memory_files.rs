@@ -12,6 +12,8 @@ use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
 
 use gantry_host::fs::durable;
 use gantry_host::{BulkWriter, stall};
@@ -35,6 +37,9 @@ const RECORD_BYTES_MAX: u64 = 16 << 20;
 
 /// The size of the copy buffer. A smaller one costs more system calls, a larger one more cache.
 const CHUNK_BYTES: usize = 1 << 20;
+
+/// How much is written between two flushes in the background.
+const FLUSH_BYTES: u64 = 16 << 20;
 
 /// Describes the stream that precedes it.
 #[derive(Serialize, Deserialize)]
@@ -87,33 +92,17 @@ impl MemoryFiles {
         &self,
         instance: InstanceUuid,
         memory: MemoryId,
-        mut stream: impl Read,
+        stream: impl Read,
         bytes_max: u64,
     ) -> Result<PartialFile, HvError> {
         let path = self.partial_path(instance, memory);
-        let mut write = || {
+        let write = || {
             durable::create_dir(&self.dir)?;
             std::fs::set_permissions(&self.dir, Permissions::from_mode(0o700))?;
             durable::remove(&path)?;
             let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-            let writer = BulkWriter::sparse(&file);
-            let mut buffer = vec![0; CHUNK_BYTES];
-            let mut hasher = crc32fast::Hasher::new();
-            let mut stream_bytes = 0;
-            loop {
-                let chunk = match stream.read(&mut buffer) {
-                    Ok(0) => return Ok((file, stream_bytes, hasher.finalize())),
-                    Ok(length) => &buffer[..length],
-                    Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                    Err(error) => return Err(error),
-                };
-                if stream_bytes > bytes_max {
-                    return Err(io::Error::other("QEMU sends more than the guest's memory"));
-                }
-                hasher.update(chunk);
-                writer.write(stream_bytes, chunk)?;
-                stream_bytes += chunk.len() as u64;
-            }
+            let (stream_bytes, stream_crc32) = copy_stream(stream, &file, bytes_max)?;
+            Ok((file, stream_bytes, stream_crc32))
         };
         let (file, stream_bytes, stream_crc32) = write().map_err(io_error("write", &path))?;
         let final_path = self.path(instance, memory);
@@ -202,6 +191,43 @@ impl MemoryFiles {
         found.dedup();
         Ok(found)
     }
+}
+
+/// Returns the length and the CRC-32 of the stream. A second thread flushes meanwhile, so that the
+/// disk does not wait for QEMU, or QEMU for the disk.
+fn copy_stream(mut stream: impl Read, file: &File, bytes_max: u64) -> io::Result<(u64, u32)> {
+    let (request_flush, requests) = mpsc::sync_channel(1);
+    thread::scope(move |scope| {
+        let flush = move || requests.iter().try_for_each(|()| file.sync_data());
+        let flusher =
+            thread::Builder::new().name("flush-memory".into()).spawn_scoped(scope, flush)?;
+        let writer = BulkWriter::sparse(file);
+        let mut buffer = vec![0; CHUNK_BYTES];
+        let mut hasher = crc32fast::Hasher::new();
+        let mut stream_bytes = 0;
+        loop {
+            let chunk = match stream.read(&mut buffer) {
+                Ok(0) => break,
+                Ok(length) => &buffer[..length],
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
+            };
+            if stream_bytes > bytes_max {
+                return Err(io::Error::other("QEMU sends more than the guest's memory"));
+            }
+            hasher.update(chunk);
+            writer.write(stream_bytes, chunk)?;
+            let before = stream_bytes;
+            stream_bytes += chunk.len() as u64;
+            if stream_bytes / FLUSH_BYTES > before / FLUSH_BYTES {
+                let _is_busy = request_flush.try_send(());
+            }
+        }
+        drop(request_flush);
+        // Linux reports a failed write only to the first flush.
+        flusher.join().map_err(|_| io::Error::other("the thread that flushes has panicked"))??;
+        Ok((stream_bytes, hasher.finalize()))
+    })
 }
 
 fn parse_name(name: &str) -> Option<(InstanceUuid, MemoryId)> {

@@ -16,6 +16,7 @@ use gantry_model::params::HvParams;
 use gantry_model::rpc::calls::MigrationLimits;
 use gantry_model::rpc::facts::MovableGuest;
 use gantry_model::units::MiB;
+use nix::sys::socket::{setsockopt, sockopt::SndBuf};
 use tokio::sync::watch;
 
 use super::memory_files::{MemoryFiles, SavedFile};
@@ -35,6 +36,10 @@ use crate::shutdown_timeout::{DeadlineState, ShutdownDeadline};
 /// How long a thread waits for QEMU on the socket. It exceeds the time after which the migration
 /// counts as stalled, whose error says more. A higher value keeps the thread of a dropped call.
 const SOCKET_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
+
+/// How much the socket holds. With the kernel's default, QEMU and the thread mostly wait for each
+/// other, and take twice as long. The kernel may grant less.
+const SOCKET_BUFFER_BYTES: usize = 2 << 20;
 
 /// What a stream may have besides the guest's memory and the headers of its pages: video memory,
 /// firmware and devices. With less, a guest with many displays could not be saved.
@@ -231,11 +236,13 @@ impl KvmHypervisor {
 /// Returns a blocking socket for a thread, and its peer for QEMU.
 fn socket_pair() -> std::io::Result<(UnixStream, tokio::net::UnixStream)> {
     let (ours, theirs) = tokio::net::UnixStream::pair()?;
+    setsockopt(&theirs, SndBuf, &SOCKET_BUFFER_BYTES)?;
     Ok((into_blocking(ours)?, theirs))
 }
 
 fn into_blocking(socket: tokio::net::UnixStream) -> std::io::Result<UnixStream> {
     let socket = socket.into_std()?;
+    setsockopt(&socket, SndBuf, &SOCKET_BUFFER_BYTES)?;
     socket.set_nonblocking(false)?;
     socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
     socket.set_write_timeout(Some(SOCKET_TIMEOUT))?;
