@@ -162,7 +162,8 @@ fn a_local_start_does_not_boot_a_suspended_instance() {
 fn a_local_start_on_a_former_node_outdates_the_memory() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        let (disks, disk_template) = (Vec::new(), DiskTemplate::Diskless);
+        let disks = Vec::new();
+        let disk_template = DiskTemplate::Diskless;
         let create = InstanceCreate { disks, disk_template, ..ops::create("web1", NODE) };
         cluster.client().run_ok(create).await;
         let name = web1(&cluster).name;

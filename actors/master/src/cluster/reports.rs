@@ -1,8 +1,6 @@
 //! Maintains the observed state from node reports and connection events.
 
-use std::collections::BTreeSet;
-
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
