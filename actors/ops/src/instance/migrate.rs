@@ -252,14 +252,14 @@ fn failover_reason(
     instance: &Instance,
     facts: &Facts,
 ) -> Result<Option<&'static str>, Fault> {
-    let reason = find_fallback(op, state, instance, facts)?;
+    let Some(reason) = find_fallback(op, state, instance, facts)? else { return Ok(None) };
     let guest = facts.answer(instance.primary, &movable_query(instance)).and_then(Option::as_ref);
     let is_running = guest.is_some_and(|guest| !guest.report.state.has_ended());
-    if reason.is_some() && op.never_restart && is_running && state.should_run(instance) {
+    if op.never_restart && is_running && state.should_run(instance) {
         let text = format!("instance {} is running, and its move would restart it", instance.name);
         return Err(Fault::new(FaultCode::WrongState, text));
     }
-    Ok(reason)
+    Ok(Some(reason))
 }
 
 fn find_fallback(

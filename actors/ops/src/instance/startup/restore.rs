@@ -46,13 +46,13 @@ fn check_other_nodes_answer(
     facts: &Facts,
     instance: &Instance,
 ) -> Result<(), Fault> {
+    if instance.disks.is_empty() {
+        return Ok(());
+    }
     let asked = guest::other_node_queries(state, instance);
     let asked = asked.filter_map(|(node, _)| state.nodes.get(&node)).filter(|node| !node.offline);
     let silent = asked.filter(|node| guest::reported_guest(facts, instance, node).is_err());
     let Some(names) = format_names(silent.map(|node| &node.name)) else { return Ok(()) };
-    if instance.disks.is_empty() {
-        return Ok(());
-    }
     Err(wrong_state(format!(
         "the saved memory of instance {} may be outdated, because these nodes can write to its \
          disks and do not answer: {names}; wait for them, or mark them offline if nobody has \
