@@ -74,6 +74,13 @@ pub enum OpJsonError {
         /// The only supported value.
         only: String,
     },
+    /// The opcode belongs to the protocol of Ganeti's `move-instance`.
+    #[error(
+        "{op_id} does not support the remote export of Ganeti's move-instance; use `gnt-backup \
+         move` between two Gantry clusters, or `gnt-backup export` and `gnt-backup import` to \
+         exchange an instance with Ganeti"
+    )]
+    RemoteExport { op_id: &'static str },
 }
 
 /// How many characters of a value an error quotes: enough to recognize it, but not a screenful.
@@ -503,11 +510,23 @@ impl OpRequest {
         };
         spellings::normalize(known, &mut remaining);
         let op_id = *known;
+        if is_remote_export(op_id, &remaining) {
+            return Err(OpJsonError::RemoteExport { op_id });
+        }
         let mut fields = GanetiFields { op_id, remaining, known: Vec::new(), expected: Vec::new() };
         let op = OpCode::read(op_id, &mut fields)?;
         let common = fields.take_common()?;
         fields.finish()?;
         Ok(Self { op, common })
+    }
+}
+
+/// This is checked first, because other fields of such an opcode have types that Gantry's lack.
+fn is_remote_export(op_id: &str, fields: &Map<String, Value>) -> bool {
+    match op_id {
+        "OP_BACKUP_EXPORT" => fields.get("mode").is_some_and(|mode| mode == "remote"),
+        "OP_INSTANCE_CREATE" => fields.get("source_x509_ca").is_some_and(Value::is_string),
+        _ => false,
     }
 }
 

@@ -113,6 +113,25 @@ fn every_field_of_every_opcode_refuses_a_value_of_another_type() {
     }
 }
 
+#[test]
+fn both_halves_of_move_instance_are_refused_with_the_commands_that_work() {
+    let export = json!({
+        "OP_ID": "OP_BACKUP_EXPORT", "instance_name": "web1", "mode": "remote",
+        "target_node": [["192.0.2.1", 4000, "magic", "hmac", "salt"]],
+    });
+    let import = json!({
+        "OP_ID": "OP_INSTANCE_CREATE", "instance_name": "web1", "mode": "remote-import",
+        "source_handshake": [0, "hmac", "salt"], "source_x509_ca": "-----BEGIN CERTIFICATE-----",
+    });
+    for document in [export, import] {
+        let text = parse_error(&document).to_string();
+        assert!(
+            text.contains("`gnt-backup move`") && text.contains("`gnt-backup import`"),
+            "{text}"
+        );
+    }
+}
+
 // covers: O90
 #[test]
 fn a_missing_field_equals_null() {
