@@ -171,9 +171,10 @@ fn report_messages(to: &ActorPath) -> [MessageEntry; 7] {
     ]
 }
 
-fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [MessageEntry; 6] {
+fn gateway_messages(node: &ActorPath, guest: &ActorPath) -> [MessageEntry; 7] {
     [
         entry::<QueryStamp>(&cluster_path()),
+        entry::<gantry_model::messages::QuerySystem>(node),
         entry::<QueryUsage>(node),
         entry::<QueryUsageHistory>(node),
         entry::<QueryThisNode>(&local_path()),

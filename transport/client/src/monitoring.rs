@@ -5,7 +5,8 @@ use std::time::Duration;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
     ChangeCursor, ChangeStamp, ChangedInstances, NodeUsage, QueryChangedInstances,
-    QueryInstancesAt, QueryStamp, QueryUsage, QueryUsageHistory, UsagePoint, cluster_path,
+    QueryInstancesAt, QueryStamp, QuerySystem, QueryUsage, QueryUsageHistory, SystemInfo,
+    UsagePoint, cluster_path,
 };
 use gantry_model::query::Table;
 use gantry_model::rpc::calls::node_path;
@@ -16,6 +17,9 @@ use crate::client::{Client, flatten_reply};
 /// The timeout of a node's reply, which comes from memory. A longer timeout would let a hung node
 /// delay a page about all nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timeout of a reply for which the node runs programs and may have to probe its hypervisors.
+const SYSTEM_TIMEOUT: Duration = Duration::from_secs(90);
 
 impl Client {
     /// Returns a page of the instance table as it was at a cursor.
@@ -44,6 +48,14 @@ impl Client {
     /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn query_change_stamp(&self) -> Result<ChangeStamp, ClientError> {
         self.read(&cluster_path(), &QueryStamp {}).await
+    }
+
+    /// Returns the processor of a node, and the versions of its software.
+    ///
+    /// # Errors
+    /// [`ClientError::Ask`] if the node does not reply.
+    pub async fn query_system(&self, node: NodeUuid) -> Result<SystemInfo, ClientError> {
+        self.ask(&node_path(node), &QuerySystem {}, SYSTEM_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Returns the current resource usage of a node and its guests.

@@ -1,4 +1,6 @@
-//! Debugging queries to a node: the last turns of its actors, and its connections.
+//! Debugging queries to a node: the last turns of its actors, its connections and its software.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +80,29 @@ pub struct LinkCounts {
     pub streams: u64,
 }
 
+/// Asks a node for its processor and the versions of its software. The node runs a program for each
+/// version, so this needs more than the right to read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct QuerySystem {}
+
+/// The hardware and software of a node. Nothing in it identifies the machine or its site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SystemInfo {
+    /// Such as `debian 13`; empty if unknown.
+    pub distribution: String,
+    /// The processor's name, with its family and model if it has them; empty if unknown.
+    pub processor: String,
+    /// Whether KVM guests are emulated on this node.
+    pub emulates_guests: bool,
+    /// Numbers such as `6.12.48`, by names such as `gantry`, `linux` and `qemu`. What is not
+    /// installed is left out.
+    pub versions: BTreeMap<String, String>,
+}
+
 super::messages! {
     QueryFlight = "node.query-flight", Read, Result<Vec<FlightRow>, Fault>;
     QueryLinks = "node.query-links", Read, Result<LinkTable, Fault>;
+    QuerySystem = "node.query-system", Operate, Result<SystemInfo, Fault>;
 }

@@ -57,6 +57,7 @@ pub use fencing::{
 use gantry_wire::ActorPath;
 pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,
+    QuerySystem, SystemInfo,
 };
 pub use instances::{
     DiskDetails, GetInstances, GuestEvent, InstanceDetails, InstancePage, LastLocalAction,

@@ -10,6 +10,7 @@ pub(crate) mod reports;
 pub(crate) mod run_once;
 pub(crate) mod self_fence;
 pub(crate) mod shell;
+mod system;
 mod usage_file;
 
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::MasterTerm;
 use gantry_model::messages::{
     CallNode, FollowMaster, GatherFacts, InstallTerm, LeaveCluster, MembershipStatus,
-    MoveToCluster, Ping, PingOthers, PutFile, QueryFlight, QueryLinks, QueryUsage,
+    MoveToCluster, Ping, PingOthers, PutFile, QueryFlight, QueryLinks, QuerySystem, QueryUsage,
     QueryUsageHistory, RelayRenewal, RunOnce, RunShell, SelfFence, TermInstalled,
 };
 use gantry_model::rpc::calls::{CallTarget, NodeCall};
@@ -193,6 +194,7 @@ impl Actor for NodeActor {
             .on::<GatherFacts>()
             .on::<QueryFlight>()
             .on::<QueryLinks>()
+            .on::<QuerySystem>()
             .on::<QueryUsage>()
             .on::<QueryUsageHistory>()
             .on::<RunShell>()
