@@ -9,6 +9,7 @@
 //!   allowlists ([`PathList`]), and attached disks ([`Device`]).
 //! - Running blocking work ([`Blocking`]), tracking it ([`OutstandingWork`]), and timing out work
 //!   that makes no progress ([`stall`]).
+//! - The files of small Linux guests ([`initramfs`]).
 //! - The machine's [`watchdog`].
 //! - Persistent state ([`RecordStore`]) and fault injection ([`Injector`]) for the fake backends.
 //!
@@ -21,6 +22,7 @@ pub mod accounts;
 mod blocking;
 mod fault_injection;
 pub mod fs;
+pub mod initramfs;
 mod meter;
 pub mod nbd;
 pub mod net;

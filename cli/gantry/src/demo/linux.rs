@@ -4,7 +4,6 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use gantry_daemon::DaemonError;
-use gantry_host::{Command, CommandError, CommandRunner, RealRunner};
 
 use super::download::{self, DownloadError, Part};
 use super::{Printer, initramfs};
@@ -86,30 +85,12 @@ fn cache_directory() -> Option<PathBuf> {
 impl Linux {
     /// Writes [`KERNEL_FILE`] and [`INITRD_FILE`].
     pub(super) async fn write_boot_files(&self, directory: &Path) -> Result<(), DaemonError> {
-        let paths = list_libraries(&self.busybox).await?;
+        let initrd = initramfs::build(&self.busybox).await;
+        let initrd = initrd.map_err(DaemonError::context("build the initrd of the Linux guest"))?;
         let write = || -> std::io::Result<()> {
-            let mut libraries = Vec::new();
-            for path in paths {
-                let content = std::fs::read(&path)?;
-                libraries.push((path, content));
-            }
-            let initrd = initramfs::build(&std::fs::read(&self.busybox)?, &libraries);
             std::fs::write(directory.join(INITRD_FILE), initrd)?;
             std::fs::copy(&self.kernel, directory.join(KERNEL_FILE)).map(drop)
         };
         write().map_err(DaemonError::context("write the files of the Linux guest"))
-    }
-}
-
-async fn list_libraries(program: &Path) -> Result<Vec<PathBuf>, DaemonError> {
-    match RealRunner.run(Command::new("/usr/bin/ldd").arg(program)).await {
-        Ok(output) => {
-            let text = output.text();
-            let paths = text.split_whitespace().filter(|word| word.starts_with('/'));
-            Ok(paths.map(PathBuf::from).collect())
-        }
-        // That is how ldd reports a static program.
-        Err(CommandError::Failed { .. }) => Ok(Vec::new()),
-        Err(error) => Err(DaemonError::context("list the libraries of busybox")(error)),
     }
 }
