@@ -5,6 +5,7 @@ use gantry_model::ids::JobId;
 use gantry_model::messages::{JOB_WAIT_MAX, JobChange};
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, Operation};
 
+use crate::cross_cluster::JobOptions;
 use crate::{Client, ClientError};
 
 /// Why [`Client::execute`] has no result.
@@ -72,7 +73,20 @@ impl Client {
     /// # Errors
     /// An [`OperationError`] unless the job succeeds.
     pub async fn execute<O: Operation>(&self, op: O) -> Result<O::Output, OperationError> {
-        let (job, end) = self.submit_and_await_end(OpRequest::from(op)).await?;
+        self.execute_with(op, &JobOptions::default()).await
+    }
+
+    /// Like [`Client::execute`], and records the job's origin and reason.
+    ///
+    /// # Errors
+    /// An [`OperationError`] unless the job succeeds.
+    pub async fn execute_with<O: Operation>(
+        &self,
+        op: O,
+        options: &JobOptions,
+    ) -> Result<O::Output, OperationError> {
+        let (job, end) =
+            self.submit_and_await_end(options.build_job(vec![OpRequest::from(op)])).await?;
         let unreadable = |reason: String| OperationError::Unreadable { job, reason };
         match (end.status, end.fault) {
             (JobStatus::Success, _) => {
@@ -90,11 +104,10 @@ impl Client {
 
     async fn submit_and_await_end(
         &self,
-        request: OpRequest,
+        job: NewJob,
     ) -> Result<(JobId, JobChange), OperationError> {
         let not_submitted = |error: ClientError| OperationError::Submit(Box::new(error));
-        let jobs = vec![NewJob { ops: vec![request] }];
-        let mut answers = self.submit(jobs).await.map_err(not_submitted)?;
+        let mut answers = self.submit(vec![job]).await.map_err(not_submitted)?;
         let answer = answers.pop().expect("`submit` has checked the number of answers");
         let job = answer.map_err(ClientError::Fault).map_err(not_submitted)?;
         let mut watch = self.watch(job);

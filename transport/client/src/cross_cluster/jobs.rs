@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::{Client, ClientError};
 
-/// The settings that all jobs of a merge or a move share.
+/// The settings that all jobs of one operation, such as a merge or a move, share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobOptions {
     /// Who has asked for the operation.
@@ -53,7 +53,7 @@ pub enum JobError {
 }
 
 impl JobOptions {
-    fn build_job(&self, mut ops: Vec<OpRequest>) -> NewJob {
+    pub(crate) fn build_job(&self, mut ops: Vec<OpRequest>) -> NewJob {
         for op in &mut ops {
             op.common.origin.clone_from(&self.origin);
             op.common.reason.clone_from(&self.reason);
