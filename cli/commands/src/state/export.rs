@@ -86,7 +86,7 @@ async fn export_with_key(ctx: &mut Context<'_>, key_file: &Path) -> Result<Vec<u
 }
 
 /// Returns the configuration without its secrets, from an exported file or from the cluster.
-pub(super) async fn load_configuration(
+pub(crate) async fn load_configuration(
     ctx: &mut Context<'_>,
     file: Option<&Path>,
 ) -> Result<serde_json::Value, CommandError> {

@@ -6,7 +6,7 @@ mod recover;
 mod sanitize;
 mod shell;
 
-pub(crate) use export::save;
+pub(crate) use export::{load_configuration, save};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
