@@ -167,6 +167,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "gantry-qualify",
+        &["gantry-model", "gantry-client", "gantry-framework", "gantry-host", "gantry-wire"],
+    ),
+    (
         "gantry-commands",
         &[
             "gantry-api",
@@ -176,6 +180,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "gantry-framework",
             "gantry-htools",
             "gantry-convert",
+            "gantry-qualify",
             "gantry-wire",
         ],
     ),
@@ -199,6 +204,7 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("gantry-client", &["actix", "actix-rt"]),
     ("gantry-framework", &["actix", "actix-rt"]),
     ("gantry-htools", &["actix", "actix-rt"]),
+    ("gantry-qualify", &["actix", "actix-rt"]),
     ("gantry-commands", &["actix", "actix-rt"]),
     ("gantry-gateway", &["actix", "actix-rt"]),
     ("gantry-hv", &["actix", "actix-rt"]),

@@ -21,8 +21,8 @@ pub(crate) const FAILING_COMMANDS: [&str; 3] =
 
 /// Commands that fail with the given message after they have validated their options. The tests
 /// have no second cluster, OVF package, export, shared storage, second node for replicas, jobs with
-/// logs, input, or home directory, and their jobs move nothing.
-const LATE_FAILING_COMMANDS: [(&str, &str); 12] = [
+/// logs, column `fencing`, input, or home directory, and their jobs move nothing.
+const LATE_FAILING_COMMANDS: [(&str, &str); 13] = [
     ("gnt-node evacuate", "are still on"),
     ("gantry launch", "neither HOME nor XDG_DATA_HOME is set"),
     ("gantry ssh", "neither HOME nor XDG_DATA_HOME is set"),
@@ -32,6 +32,7 @@ const LATE_FAILING_COMMANDS: [(&str, &str); 12] = [
     ("gnt-debug test-jobqueue", "log lines arrive"),
     ("gnt-debug fmtjson", "not JSON"),
     ("gnt-cluster burnin", "needs 2 node(s)"),
+    ("gnt-cluster qualify", "fencing"),
     ("gnt-backup move", "no daemon answers at east.example"),
     ("gantry ovf export", "No such file or directory"),
     ("gantry ovf import", "No such file or directory"),

@@ -150,6 +150,7 @@ fn key_templates(option: &str) -> Vec<String> {
             keys("fake:", &mut FakeParams::SPECS.iter().map(|spec| spec.name)),
         ]
         .concat(),
+        "hypervisor" => texts(&["kvm:acpi={}"]),
         "nic-parameters" => texts(&["mode={}", "link={}", "vlan={}"]),
         "node-parameters" => keys("", &mut NodeParams::SPECS.iter().map(|param| param.name)),
         "disk-parameters" => all_templates.flatten().collect(),
