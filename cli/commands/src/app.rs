@@ -144,6 +144,7 @@ pub(crate) enum GantryCommand {
     Join(join::Args),
     Demo(demo::Args),
     Doctor(doctor::Args),
+    Report(crate::report::Args),
     Install(install::Args),
     Uninstall(uninstall::Args),
     #[command(hide = true)]
@@ -194,6 +195,7 @@ impl GantryCommand {
             Self::Join(args) => join::run(ctx, args).await,
             Self::Demo(args) => demo::run(ctx, args).await,
             Self::Doctor(args) => doctor::run(ctx, args).await,
+            Self::Report(args) => crate::report::run(ctx, args).await,
             Self::Install(args) => install::run(ctx, &args, build_documented_command),
             Self::Uninstall(args) => uninstall::run(ctx, &args),
             Self::Complete(args) => complete::run(ctx, args, build_documented_command).await,
@@ -263,6 +265,7 @@ impl GantryCommand {
             Self::Join(_) => "join",
             Self::Demo(_) => "demo",
             Self::Doctor(_) => "doctor",
+            Self::Report(_) => "report",
             Self::Install(_) => "install",
             Self::Uninstall(_) => "uninstall",
             Self::Complete(_) => "complete",

@@ -11,6 +11,7 @@
 
 mod adopt;
 mod affinity;
+mod anonymize;
 mod app;
 mod arity;
 mod backup;
@@ -40,6 +41,7 @@ mod ovf;
 mod pci;
 mod project;
 mod recycle_bin;
+mod report;
 mod repository;
 mod run;
 mod ssh;

@@ -40,6 +40,9 @@ const CRON_COMMAND: &str = "gantry local watcher";
 /// The command that prints nothing and exits with 1 on any failure, as in Ganeti.
 const SILENT_COMMAND: &str = "gnt-cluster master-ping";
 
+/// The command that goes on without the parts that it cannot get.
+const REPORT_COMMAND: &str = "gantry report";
+
 async fn run_with_failure(
     failure: Result<InjectedFailure, &str>,
     sample: &Sample,
@@ -73,6 +76,7 @@ async fn every_command_reports_cluster_failures() {
                 }
                 name if CONNECT_ONLY.contains(&name) && failure.is_ok() => output.code.0 == 0,
                 CRON_COMMAND if matches!(failure, Err("/nowhere")) => output.code.0 == 0,
+                REPORT_COMMAND => output.code.0 == 0 && output.stderr.contains("the report lacks"),
                 SILENT_COMMAND => output.code.0 == 1 && output.stderr.is_empty(),
                 _ => {
                     let n_lines = output.stderr.lines().count();

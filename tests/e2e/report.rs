@@ -1,0 +1,41 @@
+//! Tests of `gantry report`.
+
+use serde_json::Value;
+
+use crate::fixture::Cluster;
+use crate::repository::add_repository;
+
+#[test]
+fn a_report_has_versions_and_failed_jobs_but_no_secret_and_no_name() {
+    let cluster = Cluster::with_nodes(2);
+    add_repository(&cluster, "main", &cluster.dir.join("main"));
+    let key = std::fs::read_to_string(cluster.dir.join("main.key")).expect("the key");
+    cluster.run_line(
+        "instance add -t diskless -H fake -o noop --no-nics -O password=public-secret \
+         --os-parameters-private word=private-secret --notes=noted-secret --tags=tagged-secret payroll.t",
+    );
+    let download =
+        ["image", "add", "--no-verify", "--name=x", "http://127.0.0.1:1/?token=url-secret"];
+    cluster.gantry(&[&download[..], &["--submit"]].concat()).success();
+    cluster.gantry(&["instance", "grow-disk", "payroll.t", "0", "1M"]).failure(1);
+
+    let text = cluster.run_line("report");
+
+    for hidden in ["-secret", "payroll", "node2.t", "cluster.t", key.trim(), "PRIVATE KEY"] {
+        assert!(!text.contains(hidden), "{hidden} in {text}");
+    }
+    let report: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(report["nodes"][1]["system"]["versions"]["gantry"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(report["jobs"][0]["ops"][0]["summary"], "INSTANCE_GROW_DISK(instance1.example.com)");
+}
+
+#[test]
+fn without_a_daemon_a_report_has_the_configuration_and_says_what_it_lacks() {
+    let mut cluster = Cluster::with_one_node();
+    cluster.stop(1);
+
+    let report: Value = serde_json::from_str(&cluster.run_line("report")).expect("JSON");
+
+    assert_eq!(report["configuration"]["cluster"]["name"], "cluster1.example.com");
+    assert!(report["unavailable"].to_string().contains("cluster: "), "{report:#}");
+}
