@@ -28,6 +28,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::names::NodeName;
 use gantry_model::storage_units::MachineDisk;
 use gantry_node::StartError;
+use gantry_node::journal::JournalError;
 use gantry_store::OpenError;
 use gantry_wire::ErrorChain;
 
@@ -376,6 +377,19 @@ fn find_damage(error: &DaemonError) -> Option<(Damage, &str)> {
     }
 }
 
+/// The errors of a newer log say themselves what to do.
+fn is_from_newer_release(error: &DaemonError) -> bool {
+    match error {
+        DaemonError::StateDir(StateDirError::TooNew { .. }) => true,
+        DaemonError::Component { source, .. } => matches!(
+            source.downcast_ref(),
+            Some(StartError::Journal(JournalError::Format { found, supported, .. }))
+                if found > supported
+        ),
+        _ => false,
+    }
+}
+
 fn damage_from_source(error: &(dyn std::error::Error + 'static)) -> Option<Damage> {
     if let Some(StartError::Journal(error)) = error.downcast_ref() {
         return error.is_damage().then_some(Damage::Journal);
@@ -439,10 +453,12 @@ pub(crate) fn machine_error(attempted: &'static str) -> impl FnOnce(DaemonError)
         let mut hints = damage.map(|(damage, node)| damage.hints(node)).unwrap_or_default();
         let kind = match &error {
             _ if damage.is_some() => MachineErrorKind::CorruptConfiguration,
-            DaemonError::JournalLost { .. }
-            | DaemonError::LogLost { .. }
-            | DaemonError::StateDir(StateDirError::TooNew { .. }) => {
+            DaemonError::JournalLost { .. } | DaemonError::LogLost { .. } => {
                 MachineErrorKind::CorruptConfiguration
+            }
+            _ if is_from_newer_release(&error) => {
+                hints.push("a newer release of Gantry has written this; install it again".into());
+                MachineErrorKind::Failed
             }
             DaemonError::StateDir(StateDirError::Damaged { .. }) => {
                 hints.push("restore node.json from a backup, or delete it and join again".into());
