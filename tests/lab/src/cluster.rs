@@ -40,7 +40,10 @@ impl Machine {
     pub fn launch_daemon(&self) {
         let variables = if self.hardware().has_xen() { "GANTRY_TEST_SLOW_MACHINE=1 " } else { "" };
         // The machines have no systemd, which would normally provide /dev/net/tun.
-        if matches!(self.hardware(), Hardware::Plain | Hardware::Kvm) {
+        if matches!(
+            self.hardware(),
+            Hardware::Plain | Hardware::Kvm | Hardware::Debian12 | Hardware::Debian13
+        ) {
             self.run("modprobe tun");
         }
         self.run(&format!("{variables}setsid -f gantry daemon >>/var/log/gantry 2>&1"));

@@ -60,6 +60,15 @@ impl Network {
         self.shared.path()
     }
 
+    /// Packs the program that is tested, and puts the Debian packages into `/srv/shared`.
+    pub fn build_packages(&self) {
+        Shell::host().run(&format!(
+            "export CARGO_TARGET_DIR={} DPKG_DEB_COMPRESSOR_TYPE=none
+             packaging/deb \"$GANTRY_LAB_PROGRAM\"",
+            self.shared_dir().display()
+        ));
+    }
+
     /// Boots a copy of a directory from `tests/lab/debian`.
     pub fn boot(&self, image: &str, hostname: &str) -> Container {
         let host = Shell::host();

@@ -34,11 +34,7 @@ impl<const N: usize> GanetiCluster<N> {
         };
         let image = Shell::host().run(&format!("RELEASE={release} tests/lab/debian {PACKAGES}"));
         let network = Network::create();
-        Shell::host().run(&format!(
-            "export CARGO_TARGET_DIR={} DPKG_DEB_COMPRESSOR_TYPE=none
-             packaging/deb \"$GANTRY_LAB_PROGRAM\"",
-            network.shared_dir().display()
-        ));
+        network.build_packages();
         let nodes = std::array::from_fn(|index| boot_node(&network, image.text(), index + 1));
         nodes[0].run(&format!(
             "gnt-cluster init --no-etc-hosts --no-ssh-init --master-netdev xen-br0 \

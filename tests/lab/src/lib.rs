@@ -28,7 +28,7 @@ pub use machine::{Hardware, Machine, boot};
 pub use parameter_table::ParameterTable;
 pub use sandbox::{LINUX, Sandbox};
 pub use shell::{Output, Shell, poll, repository};
-pub use write_log::WriteLog;
+pub use write_log::{WriteLog, Writer};
 
 /// Reads a number from an environment variable, such as `SEED`.
 pub fn number_from_env(variable: &str, default: u64) -> u64 {

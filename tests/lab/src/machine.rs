@@ -29,6 +29,10 @@ const COPY_FILES: &str =
 pub enum Hardware {
     /// Linux with 2 GiB.
     Plain,
+    /// Like `Plain`, with Debian 12 whatever `GANTRY_LAB_RELEASE` says.
+    Debian12,
+    /// The same with Debian 13.
+    Debian13,
     /// Like `Plain`, with `kvm_amd` and one processor. With two, QEMU 7.2 hangs now and then.
     Kvm,
     /// Linux as the dom0 of Xen, for PV guests.
@@ -61,6 +65,8 @@ impl Hardware {
     fn variables(self) -> Vec<(&'static str, &'static str)> {
         match self {
             Self::Plain => vec![],
+            Self::Debian12 => vec![("GANTRY_LAB_RELEASE", "bookworm")],
+            Self::Debian13 => vec![("GANTRY_LAB_RELEASE", "trixie")],
             Self::Kvm => vec![("GANTRY_LAB_CPUS", "1")],
             Self::Xen => vec![("GANTRY_LAB_XEN", "single")],
             Self::XenWithIommu => vec![("GANTRY_LAB_XEN", "single"), ("GANTRY_LAB_IOMMU", "1")],
@@ -207,6 +213,16 @@ impl Machine {
         self.wait_for_boot();
     }
 
+    /// Boots another system. Only the two extra disks keep their content.
+    pub fn reinstall(&mut self, hardware: Hardware) {
+        self.power_off();
+        hardware.build_image();
+        self.hardware = hardware;
+        std::fs::remove_file(self.directory.path().join("disk.qcow2")).expect("it has booted");
+        self.power_on();
+        self.run(COPY_FILES);
+    }
+
     /// Waits until the machine resets itself, which ends its QEMU.
     pub fn wait_for_reset(&mut self) {
         let is_running = poll(|| self.is_running(), |is_running| !is_running);
@@ -248,7 +264,7 @@ impl Machine {
             .stdin(self.ports.share().lock)
             .stdout(log.try_clone().expect("a descriptor"))
             .stderr(log);
-        if directory.join("disk.qcow2").exists() {
+        if directory.join("one.raw").exists() {
             command.env("GANTRY_LAB_KEEP", "1");
         }
         self.qemu = Some(command.spawn().expect("setpriv is installed"));

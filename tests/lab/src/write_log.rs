@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::shell::{Output, Shell, poll};
+
 /// What the guest has reported so far. A console repeats its history after each reconnect.
 #[derive(Debug, Default)]
 pub struct WriteLog {
@@ -55,6 +57,52 @@ impl WriteLog {
     /// How many boots have found all blocks.
     pub fn n_boots(&self) -> usize {
         self.checked_boots.len()
+    }
+}
+
+/// Follows the writes of `web1`.
+#[derive(Default)]
+pub struct Writer(pub WriteLog);
+
+impl Writer {
+    /// Waits until the guest has acknowledged another write.
+    ///
+    /// # Panics
+    /// If it has lost one, or does not write.
+    #[track_caller]
+    pub fn assert_continues(&mut self, master: &Shell) {
+        self.read_console(master);
+        let before = self.0.last_acknowledged();
+        let last = poll(|| self.read_console(master), |last| *last > before);
+        assert!(last > before, "the guest writes nothing after block {before}");
+    }
+
+    /// Reads what the guest has printed, and returns the last write that it has acknowledged.
+    pub fn read_console(&mut self, master: &Shell) -> u64 {
+        let console: Output = master.run("timeout 3 gantry instance console web1 || true");
+        // The last line may be incomplete.
+        let complete = console.text().rsplit_once('\n').map_or("", |(lines, _)| lines);
+        complete.lines().for_each(|line| self.0.record(line));
+        self.0.last_acknowledged()
+    }
+
+    /// Restarts the guest, which then reads all its blocks back.
+    #[track_caller]
+    pub fn assert_nothing_is_lost(&mut self, master: &Shell) {
+        self.assert_continues(master);
+        master.run("gantry instance reboot --shutdown-timeout 0 web1");
+        self.assert_boots(master);
+    }
+
+    /// Waits until the guest has booted once more, and has found all its blocks.
+    #[track_caller]
+    pub fn assert_boots(&mut self, master: &Shell) {
+        let n_boots = self.0.n_boots();
+        let count_boots = || {
+            self.read_console(master);
+            self.0.n_boots()
+        };
+        assert!(poll(count_boots, |now| *now > n_boots) > n_boots, "it does not boot");
     }
 }
 

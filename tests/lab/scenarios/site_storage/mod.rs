@@ -8,7 +8,7 @@ mod rounds;
 mod san;
 mod zfs;
 
-use gantry_lab::{Machine, Output, WriteLog};
+use gantry_lab::{Machine, Writer};
 
 /// Verifies the cluster with new results from all nodes, whether or not it finds errors.
 const VERIFY: &str = "gantry cluster verify --live || true";
@@ -66,50 +66,5 @@ fn lose_each_path(master: &Machine, node: &Machine) {
         master.run("gantry instance grow-disk web1 0 4M");
         node.run(&format!("iscsiadm -m node -p {portal} --login"));
         wait_for_both_paths(node);
-    }
-}
-
-/// Follows the writes of `web1`.
-#[derive(Default)]
-struct Writer(WriteLog);
-
-impl Writer {
-    /// Waits until the guest has acknowledged another write.
-    ///
-    /// # Panics
-    /// If it has lost one, or does not write.
-    #[track_caller]
-    fn assert_continues(&mut self, master: &Machine) {
-        self.read_console(master);
-        let before = self.0.last_acknowledged();
-        let last = gantry_lab::poll(|| self.read_console(master), |last| *last > before);
-        assert!(last > before, "the guest writes nothing after block {before}");
-    }
-
-    fn read_console(&mut self, master: &Machine) -> u64 {
-        let console: Output = master.run("timeout 3 gantry instance console web1 || true");
-        // The last line may be incomplete.
-        let complete = console.text().rsplit_once('\n').map_or("", |(lines, _)| lines);
-        complete.lines().for_each(|line| self.0.record(line));
-        self.0.last_acknowledged()
-    }
-
-    /// Restarts the guest, which then reads all its blocks back.
-    #[track_caller]
-    fn assert_nothing_is_lost(&mut self, master: &Machine) {
-        self.assert_continues(master);
-        master.run("gantry instance reboot --shutdown-timeout 0 web1");
-        self.assert_boots(master);
-    }
-
-    /// Waits until the guest has booted once more, and has found all its blocks.
-    #[track_caller]
-    fn assert_boots(&mut self, master: &Machine) {
-        let n_boots = self.0.n_boots();
-        let count_boots = || {
-            self.read_console(master);
-            self.0.n_boots()
-        };
-        assert!(gantry_lab::poll(count_boots, |now| *now > n_boots) > n_boots, "it does not boot");
     }
 }
