@@ -4,6 +4,7 @@
     tests/attack/attack.py                        # five minutes with clusters of 1, 3 and 5 nodes
     tests/attack/attack.py --minutes 60           # one hour; each cluster gets a third of it
     tests/attack/attack.py --nodes 3 --faults kill,freeze --seed 7
+    tests/attack/attack.py --nodes 5 --guests 4 --minutes 120 --program target/release/gantry      # before a release
     tests/attack/attack.py --self-test            # proves that each check fails if it should; takes no time
 
 The tool starts clusters of real daemons in a temporary directory, one after the other, with the fake hypervisor and
@@ -24,7 +25,11 @@ Run it as root for all faults: each node then has a network namespace and a smal
 nothing outside of its directory. Debian packages: iproute2, nftables and libfaketime. Without them, or without root,
 the tool fails unless --faults leaves out those that need them.
 
-It deliberately does not test real guests, migrations, lost majorities, corrupted files or power failures: the tests in
+With --guests, that many guests run in QEMU, write all the time, and are migrated, killed, snapshotted and backed up. They must
+lose no write. The first two daemons are then never killed. After 40 rounds or more, their memory, descriptors and state
+directories must no longer grow.
+
+It deliberately does not test lost majorities, corrupted files or power failures: the tests in
 tests/e2e and the simulation do that. It cancels jobs whose numbers no client was told. The cluster
 would do so itself after two to four minutes.
 """
@@ -47,8 +52,10 @@ sys.dont_write_bytecode = True
 
 import machines  # pylint: disable=wrong-import-position
 import self_test
+import verdict
 from cluster import Cluster, RoundError
 from faults import Faults, missing_requirement
+from guests import create_guests, measure_levels, start_operators
 from inspection import Inspection
 from load import History, start_clients
 
@@ -62,6 +69,8 @@ ROUND_SECONDS_MIN = 15
 CHECK_SECONDS = 25
 FAKETIME = "/usr/lib/*/faketime/libfaketimeMT.so.1"
 FINDINGS_SHOWN = 20
+# A leak only shows in a daemon that keeps running.
+N_STEADY_NODES = 2
 
 
 class Interrupted(Exception):
@@ -83,6 +92,8 @@ def parse_arguments():
                         help="sizes of the clusters (default: %(default)s)")
     parser.add_argument("--faults", default=",".join(KINDS), metavar="KIND,...",
                         help="kinds of faults (default: all, which are %(default)s)")
+    parser.add_argument("--guests", type=int, default=0, metavar="N",
+                        help="real guests; needs root and QEMU (default: %(default)s)")
     parser.add_argument("--keep", action="store_true", help="keep the directory even if nothing is wrong")
     parser.add_argument("--self-test", action="store_true",
                         help="only prove that each check fails if it should; starts no daemon")
@@ -113,6 +124,8 @@ class Attack:
         self.counts = collections.Counter()
         self.n_jobs = 0
         self.slowest = (0.0, "none")
+        self.write_logs = {}
+        self.steady_nodes = []
         libraries = glob.glob(FAKETIME)
         self.faketime = libraries[0] if libraries else None
         self.capabilities = {
@@ -132,6 +145,8 @@ class Attack:
         """Attacks one cluster after the other."""
         self.log_event(f"seed {self.options.seed}, directory {self.work_dir}")
         kinds = self.options.faults
+        if self.options.guests and not (self.capabilities["namespaces"] and min(self.options.nodes) > N_STEADY_NODES):
+            sys.exit(f"--guests needs root, and clusters of more than {N_STEADY_NODES} nodes")
         for kind in kinds:
             reason = missing_requirement(kind, self.capabilities)
             if reason:
@@ -155,25 +170,41 @@ class Attack:
         network = machines.Machines(n_nodes) if has_namespaces else machines.SharedMachine()
         cluster = Cluster(self.options.program, work_dir, n_nodes, network, self.faketime if "clock" in kinds else None)
         try:
-            cluster.create()
+            cluster.create(has_guests=bool(self.options.guests))
+            if self.options.guests:
+                self.write_logs = create_guests(cluster, self.options.guests)
+                self.steady_nodes = cluster.nodes[:N_STEADY_NODES]
+            levels = {node.name: [] for node in self.steady_nodes}
             self.log_event(f"{n_nodes} nodes are ready; faults: {', '.join(kinds)}")
             inspection = Inspection(cluster, self.log_event)
             for number in itertools.count(1):
                 # A busy machine may use up the whole time just to start; run one short round anyway.
                 seconds = min(max(end - time.monotonic(), ROUND_SECONDS_MIN), ROUND_SECONDS)
                 self.attack_round(cluster, inspection, kinds, f"{self.options.seed}.{n_nodes}.{number}", seconds)
+                for node in self.steady_nodes if not self.findings else []:
+                    levels[node.name].append(measure_levels(node))
+                    self.log_event(f"{node.name} uses " + ", ".join(f"{n} {name}" for name, n in levels[node.name][-1].items()))
                 if self.findings or time.monotonic() + ROUND_SECONDS_MIN > end:
                     break
+            self.check_levels(levels)
         except RoundError as error:
             self.findings.append(str(error))
         finally:
             cluster.stop(keep=bool(self.findings) or self.options.keep)
 
+    def check_levels(self, levels):
+        """Judges what each steady daemon has used after each round."""
+        for name, rounds in levels.items():
+            if len(rounds) < verdict.LEVEL_ROUNDS_MIN:
+                self.log_event(f"{len(rounds)} rounds are too few to say whether {name} stays level")
+            else:
+                self.findings += verdict.check_levels(name, rounds)
+
     def attack_round(self, cluster, inspection, kinds, seed, seconds):
         """Runs clients and injects faults for some time, then checks everything."""
         history, stop = History(), threading.Event()
-        clients = start_clients(cluster, history, seed, stop)
-        faults = Faults(cluster, kinds, seed, self.findings, self.log_event)
+        clients = start_clients(cluster, history, seed, stop) + start_operators(cluster, history, seed, stop, self.write_logs)
+        faults = Faults(cluster, kinds, seed, self.findings, self.log_event, self.steady_nodes)
         faults.run(seconds)
         stop.set()
         self.log_event("all faults are healed; clients finish what they do")

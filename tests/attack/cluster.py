@@ -103,21 +103,23 @@ class Cluster:
         self.is_closed = False
         self.lock = threading.Lock()
 
-    def create(self):
+    def create(self, has_guests):
         """Initializes the cluster and adds all nodes; returns when all of them vote."""
         for node in self.nodes:
             os.mkdir(node.state_dir, 0o700)
             if self.is_mounted:
-                machines.mount_small(node.state_dir)
+                machines.mount_small(node.state_dir, machines.LONG_RUN_STATE_DIR_MIB if has_guests else machines.STATE_DIR_MIB)
             # The fake backends simulate hardware, so keep their files off the disk that the tool fills up.
             outside = f"{node.state_dir}.fake"
             os.mkdir(outside)
             os.symlink(outside, os.path.join(node.state_dir, "fake"))
+        os.mkdir(os.path.join(self.work_dir, "shared"))
         first = self.nodes[0]
         self.must_succeed(first, [
             "cluster", "init", "--node-name", first.name, "--address", first.address,
-            "--candidate-pool-size", str(len(self.nodes)), "--enabled-hypervisors", "fake", "-B", "memory=128",
-            "--enabled-disk-templates", "fake,file,diskless", "--ipolicy-bounds-specs", BOUNDS,
+            "--candidate-pool-size", str(len(self.nodes)), "--enabled-hypervisors", "fake,kvm" if has_guests else "fake", "-B", "memory=128",
+            "--enabled-disk-templates", "fake,file,sharedfile,diskless", "--ipolicy-bounds-specs", BOUNDS,
+            "--shared-file-storage-dir", os.path.join(self.work_dir, "shared"),
             "--file-storage-dir", os.path.join(self.work_dir, "disks"), "--master-ip", "none", "cluster.t",
         ])
         self.install_hooks(first)

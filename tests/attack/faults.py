@@ -23,6 +23,8 @@ HEALED_SECONDS = 120
 CLOCK_LAG_SECONDS = 2.1
 # A node rejoins only after the jobs that wait for it have failed, which takes 10 seconds each.
 READD_SECONDS = 40
+# The faults that end a daemon or its actors.
+ENDING = ("kill", "emptied-file", "full-disk")
 FILES_TO_EMPTY = ("log/raft.redb", "agent.redb")
 
 # After logging one of these lines, a daemon restarts automatically.
@@ -47,8 +49,9 @@ def missing_requirement(kind, capabilities):
 class Faults:
     """Injects faults into a cluster, while keeping a majority of its nodes healthy."""
 
-    def __init__(self, cluster, kinds, seed, findings, log_event):
+    def __init__(self, cluster, kinds, seed, findings, log_event, steady_nodes):
         self.cluster = cluster
+        self.steady_nodes = steady_nodes
         # Shared with the whole run, which stops at the first finding.
         self.findings = findings
         self.random = random.Random(f"{seed} faults")
@@ -81,7 +84,7 @@ class Faults:
             alone = kind in ("emptied-file", "master-failover")
             n_before = 0 if alone else self.concurrent_max - 1
             threads = self.wait_for_faults(threads, n_before)
-            free = [node for node in self.cluster.nodes if not node.fault]
+            free = [node for node in self.cluster.nodes if not node.fault and not (kind in ENDING and node in self.steady_nodes)]
             node = self.random.choice(free)
             duration = self.random.uniform(0.2, FAULT_SECONDS)
             node.fault = kind

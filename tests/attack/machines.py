@@ -18,6 +18,8 @@ PR_SET_PDEATHSIG = 1
 PORT = 1811
 # Large enough for a log of a few thousand jobs, and small enough to fill quickly.
 STATE_DIR_MIB = 128
+# For the jobs of hours.
+LONG_RUN_STATE_DIR_MIB = 1024
 
 
 def run(argv, seconds=60, **options):
@@ -113,9 +115,9 @@ class Machines:
             subprocess.run(["ip", "netns", "delete", name], capture_output=True)
 
 
-def mount_small(directory):
+def mount_small(directory, size_mib):
     """Mounts a small tmpfs on an empty directory."""
-    run(["mount", "-t", "tmpfs", "-o", f"mode=700,size={STATE_DIR_MIB}m", "tmpfs", directory])
+    run(["mount", "-t", "tmpfs", "-o", f"mode=700,size={size_mib}m", "tmpfs", directory])
 
 
 def unmount(directory, keep):

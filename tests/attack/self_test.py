@@ -44,6 +44,15 @@ def log_findings(line, *kinds):
     return verdict.check_log("node1.t", [line], kinds)
 
 
+def write_findings(console):
+    return verdict.WriteLog("guest0.t").read(console)
+
+
+def level_findings(growth):
+    rounds = [dict.fromkeys(verdict.LEVEL_SLACK, 50 + growth * number) for number in range(verdict.LEVEL_ROUNDS_MIN)]
+    return verdict.check_levels("node1.t", rounds)
+
+
 def cases():
     """Returns each case's name, its findings, and a text that they must contain (None: no findings)."""
     good = job(1, "m1", CREATE)
@@ -67,6 +76,11 @@ def cases():
         ("lost object", object_findings(), "expected to exist"),
         ("object in a wrong state", object_findings(("a.t", "ADMIN_down")), "expected to run"),
         ("object of no job", object_findings(("a.t", "running"), ("b.t", "running")), "belongs to no job"),
+        ("kept writes", write_findings("BOOT 1\nFOUND 0\nACK 1\nBOOT 2\nFOUND 2\nBOOT 1\nFOUND 0\n"), None),
+        ("lost writes", write_findings("BOOT 1\nFOUND 0\nACK 9\nBOOT 2\nFOUND 8\n"), "ends at block 8 of 9"),
+        ("damaged block", write_findings("LOST 7\n"), "has lost block 7"),
+        ("level use", level_findings(0), None),
+        ("leak", level_findings(10), "keeps growing"),
         ("explained error", log_findings(DISK_LINE, "full-disk"), None),
         ("error of another fault", log_findings(DISK_LINE, "kill"), "node1.t logged"),
         ("panic", log_findings("thread 'main' panicked at x.rs:1", "full-disk"), "node1.t logged"),

@@ -2,6 +2,7 @@
 
 import collections
 import re
+import statistics
 
 FINAL = ("success", "error", "canceled")
 YES, NO, MAYBE = "yes", "no", "maybe"
@@ -23,6 +24,12 @@ EXPLAINED = {
     # The last pattern comes from openraft's heartbeat worker when Raft stops.
     "full-disk": re.compile(r"No space left on device|Previous I/O error occurred|HeartbeatWorker.* to RaftCore"),
 }
+# Instances with this prefix run in QEMU. Their operations may fail halfway, so `WriteLog` judges them instead of `Expected`.
+REAL_GUEST_PREFIX = "guest"
+# A figure is level if its median in the last quarter of the rounds exceeds that in the third by at most a tenth and this.
+LEVEL_SLACK = {"MiB of memory": 8, "descriptors": 8, "MiB of state": 8}
+# With fewer rounds, caches and the log are still filling.
+LEVEL_ROUNDS_MIN = 40
 
 
 class Expected:
@@ -80,7 +87,7 @@ class Expected:
     def compare(self, instances, cluster_tags):
         """Returns the differences between the actual and the expected state."""
         problems = []
-        found = {row["name"]: row for row in instances}
+        found = {row["name"]: row for row in instances if not row["name"].startswith(REAL_GUEST_PREFIX)}
         for name, exists in self.exists.items():
             if exists != MAYBE and (exists == YES) != (name in found):
                 problems.append(f"instance {name}: expected to exist: {exists}, exists: {name in found}")
@@ -111,6 +118,8 @@ def check_jobs(expected, history, jobs):
             by_marker[marker].append(job["id"])
         if job["status"] not in FINAL:
             problems.append(f"job {job['id']} is stuck: it is {job['status']}")
+        if any((op["input"].get("instance_name") or "").startswith(REAL_GUEST_PREFIX) for op in job["ops"]):
+            continue
         expected.apply_job(job)
         texts = [line["text"] for op in job["ops"] for line in op["log"]]
         repeated = [text for text, n in collections.Counter(texts).items() if n > 1]
@@ -135,7 +144,7 @@ def check_hooks(node, lines, expected):
     problems = []
     for (hook, phase, instance), n_runs in collections.Counter(tuple(line.split()) for line in lines).items():
         n_jobs = expected.n_ops[hook, instance]
-        if n_runs > n_jobs:
+        if n_runs > n_jobs and not instance.startswith(REAL_GUEST_PREFIX):
             problems.append(f"{node} ran {hook}-{phase} {n_runs} times for {instance}, which had {n_jobs} such jobs")
     return problems
 
@@ -147,3 +156,40 @@ def check_log(node, lines, kinds):
         f"{node} logged: {line}" for line in lines
         if BAD_LINE.search(line) and not any(text.search(line) for text in explained)
     ]
+
+
+class WriteLog:
+    """Finds lost writes in the console of hv/guest/writer.S, which repeats its history each time."""
+
+    def __init__(self, guest):
+        self.guest = guest
+        self.last_acknowledged = 0
+        self.checked_boots = set()
+
+    def read(self, console):
+        """Returns the problems that the complete lines show."""
+        problems, boot = [], None
+        for word, number in re.findall(r"(BOOT|FOUND|ACK|LOST) (\d+)\r?\n", console):
+            number = int(number)
+            if word == "BOOT":
+                boot = number
+            elif word == "ACK":
+                self.last_acknowledged = max(self.last_acknowledged, number)
+            elif word == "LOST":
+                problems.append(f"{self.guest} has lost block {number}")
+            elif boot is not None and boot not in self.checked_boots:
+                self.checked_boots.add(boot)
+                if number < self.last_acknowledged:
+                    problems.append(f"the disk of {self.guest} ends at block {number} of {self.last_acknowledged}")
+        return problems
+
+
+def check_levels(node, rounds):
+    """Checks that what a daemon has used after each round no longer grows."""
+    quarter = len(rounds) // 4
+    problems = []
+    for name, slack in LEVEL_SLACK.items():
+        third, last = (statistics.median(levels[name] for levels in part) for part in (rounds[-2 * quarter:-quarter], rounds[-quarter:]))
+        if last > third * 1.1 + slack:
+            problems.append(f"{node} keeps growing: from {third:.0f} to {last:.0f} {name} in a quarter of the run")
+    return problems
