@@ -32,6 +32,8 @@ pub mod network;
 mod password;
 pub mod pci;
 mod registry;
+#[cfg(test)]
+mod released_records;
 mod resources;
 mod shutdown_timeout;
 mod socket_reader;

@@ -438,6 +438,12 @@ impl SimCluster {
         self.environment.network.trace()
     }
 
+    /// The samples of a network whose configuration keeps them.
+    #[must_use]
+    pub fn message_samples(&self) -> BTreeMap<String, gantry_link::sim::MessageSample> {
+        self.environment.network.message_samples()
+    }
+
     /// A digest of the network trace.
     #[must_use]
     pub fn trace_digest(&self) -> [u8; 32] {

@@ -46,20 +46,43 @@ pub struct Format {
     pub name: String,
     pub version: u32,
     pub schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
+    /// Only for messages.
+    pub decoders: Option<Decoders>,
+}
+
+/// Functions that decode a message and its reply, and drop the values.
+#[cfg(feature = "schema")]
+#[derive(Clone, Copy)]
+pub struct Decoders {
+    pub message: fn(&[u8]) -> Result<(), gantry_wire::CodecError>,
+    pub reply: fn(&[u8]) -> Result<(), gantry_wire::CodecError>,
 }
 
 #[cfg(feature = "schema")]
 impl Format {
     /// The format of a type.
     pub fn of<T: HasSchema>(name: impl Into<String>, version: u32) -> Self {
-        Self { name: name.into(), version, schema: schemars::SchemaGenerator::subschema_for::<T> }
+        let schema = schemars::SchemaGenerator::subschema_for::<T>;
+        Self { name: name.into(), version, schema, decoders: None }
     }
 
     /// The format of a message and its reply. One that must change gets a new wire name, so its
     /// version is always 1.
     #[must_use]
     pub fn of_message<M: gantry_wire::Message<Reply: HasSchema> + HasSchema>() -> Self {
-        Self::of::<(M, M::Reply)>(format!("message/{}", M::WIRE_NAME), 1)
+        let name = format!("message/{}", M::WIRE_NAME);
+        Self { decoders: Some(Decoders::of::<M>()), ..Self::of::<(M, M::Reply)>(name, 1) }
+    }
+}
+
+#[cfg(feature = "schema")]
+impl Decoders {
+    #[must_use]
+    pub fn of<M: gantry_wire::Message>() -> Self {
+        Self {
+            message: |bytes| M::from_wire(bytes).map(drop),
+            reply: |bytes| M::reply_from_wire(bytes).map(drop),
+        }
     }
 }
 

@@ -410,7 +410,12 @@ pub fn plan_formats() -> Vec<gantry_model::formats::Format> {
         // The schema is inline, because most of these types have the same name.
         let schema = U::Plan::json_schema;
         let name = format!("plan/{op_id}");
-        gantry_model::formats::Format { name, version: gantry_engine::state::STATE_LEVEL, schema }
+        gantry_model::formats::Format {
+            name,
+            version: gantry_engine::state::STATE_LEVEL,
+            schema,
+            decoders: None,
+        }
     }
     gantry_model::map_opcodes!(format_of)
 }

@@ -15,7 +15,7 @@ pub(super) const BLESS_VARIABLE: &str = "GANTRY_BLESS";
 /// The lock file with the current formats.
 pub(super) const CURRENT_FILE: &str = "formats.json";
 
-/// The lock file with the formats of the latest release. It does not exist before the first one.
+/// The lock file with the formats of the latest release.
 pub(super) const RELEASED_FILE: &str = "released.json";
 
 /// Maximum length of a line in a lock file, in bytes. With it, most fields get their own line.
@@ -35,7 +35,7 @@ impl Formats {
     }
 
     pub(super) fn with_all(mut self, formats: impl IntoIterator<Item = Format>) -> Self {
-        for Format { name, version, schema } in formats {
+        for Format { name, version, schema, .. } in formats {
             let mut schema = schema(&mut self.generator).to_value();
             strip_annotations(&mut schema);
             let known = self.formats.insert(name, json!({ "version": version, "schema": schema }));

@@ -1,15 +1,16 @@
 //! Schema lock: prevents accidental changes to stored formats and to messages.
 //!
 //! `formats.json` has the schema of every format, and each named type once. After a change the test
-//! fails until `GANTRY_BLESS=1` has written the file again. Nothing has been released, so every
-//! change is allowed. A release copies the file to `released.json`; from then on a format must stay
-//! compatible with that file, or get a higher version.
+//! fails until `GANTRY_BLESS=1` has written the file again. A release copies it to
+//! `released.json`, and a format must stay compatible with that file or get a higher version.
 
+mod api;
 mod compare;
 mod lock;
+mod messages;
 mod tests;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use gantry_backup::{BackupHeader, FORMAT_VERSION};
 use gantry_engine::state::{ClusterState, Entry, HistoryRecord, STATE_LEVEL};
@@ -55,15 +56,33 @@ fn formats() -> Value {
         .with::<MasterIp>("journal/address", journal)
         .with_all(gantry_hv::record_formats())
         .with_all(gantry_ops::plan_formats())
-        .with_all(gantry_model::messages::formats())
-        .with_all([
-            Format::of_message::<HostJob>(),
-            Format::of_message::<HostedJobChanged>(),
-            Format::of_message::<AcquireHosted>(),
-            Format::of_message::<HostedJobUpdate>(),
-            Format::of_message::<CommitHosted>(),
-        ])
+        .with_all(message_formats())
         .into_document()
+}
+
+fn message_formats() -> Vec<Format> {
+    let mut formats = gantry_model::messages::formats();
+    formats.extend([
+        Format::of_message::<HostJob>(),
+        Format::of_message::<HostedJobChanged>(),
+        Format::of_message::<AcquireHosted>(),
+        Format::of_message::<HostedJobUpdate>(),
+        Format::of_message::<CommitHosted>(),
+    ]);
+    formats
+}
+
+/// The folders with what each release has written.
+fn list_releases() -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(samples_dir()).expect("the samples");
+    let releases: Vec<_> =
+        entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
+    assert!(!releases.is_empty());
+    releases
+}
+
+fn samples_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("samples")
 }
 
 #[test]

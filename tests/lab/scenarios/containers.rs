@@ -105,3 +105,17 @@ fn a_chroot_starts_and_stops_through_its_script() {
     lab.run("xargs </proc/$(pgrep -f '^sleep 100000')/root/calls").assert_is("start stop start");
     remove_and_check(&lab);
 }
+
+/// `tests/samples/README.md` says when to run this with `GANTRY_WRITE_SAMPLES=1`.
+#[test]
+#[ignore = "needs the lab"]
+fn this_version_can_write_samples_of_its_records() {
+    let lab = cluster();
+    lab.run(&format!("{ADD} -H lxc -t plain --image /srv/root.img"));
+    let record = lab.run("cat /var/lib/gantry/run/lxc/*/record");
+    record.assert_matches(r#""phase":"Executing""#);
+    if std::env::var_os("GANTRY_WRITE_SAMPLES").is_some() {
+        let path = concat!("tests/samples/", env!("CARGO_PKG_VERSION"), "/lxc/record");
+        gantry_lab::Shell::host().write(path, record.text());
+    }
+}

@@ -6,8 +6,7 @@
 //! lowest level that permits a command. The store checks this before it proposes the command, and
 //! `apply` checks it again. [`decide_level`] decides whether the level may rise.
 //!
-//! Nothing has been released yet, so everything belongs to level 1, and only the test-only next
-//! version has more.
+//! Everything in release 0.1 belongs to level 1, and only the test-only next version has more.
 //!
 //! The master asks the Raft members which levels they support. The store stops a replica that
 //! encounters a level it does not support.

@@ -501,6 +501,30 @@ mod tests {
         ]
     }
 
+    /// Nodes of different releases exchange frames, so these bytes only change with the protocol's
+    /// version.
+    #[test]
+    fn frames_have_the_bytes_of_release_0_1() {
+        let uuid = uuid::Uuid::from_u128(7);
+        let ask =
+            Envelope { request: Some(gantry_wire::RequestId(uuid)), hops: 1, ..envelope(vec![1]) };
+        let frames = [
+            Frame::Lane(Lane::User),
+            Frame::Tell(envelope(vec![2, 3])),
+            Frame::Ask { id: 300, envelope: ask },
+            Frame::Reply { id: 300, result: Ok(vec![4].into()) },
+            Frame::Reply { id: 1, result: Err(NotDelivered::NoSuchActor("/x".into()).into()) },
+            Frame::Goodbye,
+        ];
+        let mut bytes = BytesMut::new();
+        let mut writer = FrameWriter::new();
+        for frame in &frames {
+            writer.append(frame, &mut bytes).expect("encodes");
+        }
+        let released = include_str!("../../../../tests/samples/0.1.0/frames.hex");
+        assert_eq!(gantry_wire::hex(&bytes), released.trim());
+    }
+
     #[test]
     fn oversized_length_is_rejected_immediately() {
         let mut reader = FrameReader::new(100);

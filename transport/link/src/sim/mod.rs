@@ -12,6 +12,7 @@ mod bulk;
 mod link;
 mod process;
 mod rng;
+mod samples;
 mod state;
 mod trace;
 
@@ -24,6 +25,7 @@ use gantry_wire::{AskError, BootId, NodeId, Role};
 pub use link::SimLink;
 use parking_lot::Mutex;
 pub use rng::SimRng;
+pub use samples::MessageSample;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 pub use trace::{SimTraffic, TRACE_EVENTS_MAX, TraceEvent, TraceKind};
@@ -50,6 +52,8 @@ pub struct SimConfig {
     pub idle_timeout: Duration,
     /// Kinds of actors whose messages take the control lane.
     pub control_kinds: Vec<String>,
+    /// Whether to collect [`SimNetwork::message_samples`].
+    pub keeps_samples: bool,
 }
 
 impl Default for SimConfig {
@@ -62,6 +66,7 @@ impl Default for SimConfig {
             duplicate_per_mille: 0,
             idle_timeout: PEER_IDLE_TIMEOUT,
             control_kinds: Vec::new(),
+            keeps_samples: false,
         }
     }
 }
@@ -175,6 +180,12 @@ impl SimNetwork {
     #[must_use]
     pub fn trace(&self) -> Vec<TraceEvent> {
         self.with_state(|state, _| state.trace.events())
+    }
+
+    /// One message and reply for each wire name, if [`SimConfig::keeps_samples`] is set.
+    #[must_use]
+    pub fn message_samples(&self) -> std::collections::BTreeMap<String, MessageSample> {
+        self.with_state(|state, _| state.samples.by_name.clone())
     }
 
     /// A digest of all events, without a limit. Two runs with the same seed have the same digest.

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::SimConfig;
 use super::process::Process;
 use super::rng::SimRng;
+use super::samples::Samples;
 use super::trace::{Trace, TraceEvent, TraceKind};
 use crate::ask::{AskResult, remaining_ms};
 use crate::contract::{Certainty, Inbound, Peer, PresentedCertificate};
@@ -78,7 +79,7 @@ struct Packet {
     payload: Payload,
 }
 
-enum Payload {
+pub(super) enum Payload {
     Tell(Envelope),
     Ask(u64, Envelope),
     Reply(u64, AskResult),
@@ -145,6 +146,7 @@ pub(super) struct NetworkState {
     isolated: BTreeMap<NodeId, Partition>,
     last_partition: u64,
     pub(super) trace: Trace,
+    pub(super) samples: Samples,
 }
 
 impl NetworkState {
@@ -164,6 +166,7 @@ impl NetworkState {
             isolated: BTreeMap::new(),
             last_partition: 0,
             trace: Trace::default(),
+            samples: Samples::default(),
         }
     }
 
@@ -517,6 +520,9 @@ impl NetworkState {
             }
         };
         self.record_message(now, from, to, kind, &message, bytes);
+        if self.config.keeps_samples {
+            self.samples.add(from, to, &payload);
+        }
         let peer = self.peer_of(from, from_boot);
         let process = self.processes.get_mut(&to)?;
         let inbound = process.inbound.clone();
