@@ -1,10 +1,10 @@
-//! Builds the program, the web interface and the package.
+//! Builds the program and the web interface.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::process::{command, command_line, read_stdout, repository, run, run_line, target_dir};
+use crate::process::{command_line, repository, run, run_line, target_dir};
 
 const WEB_DIR: &str = "cli/web";
 
@@ -34,19 +34,6 @@ pub(crate) fn build_tests() -> Result<()> {
 pub(crate) fn build_release(package: &str) -> Result<PathBuf> {
     run(command_line("cargo build --locked --release --package").arg(package))?;
     Ok(target_dir().join("release").join(package))
-}
-
-pub(crate) fn build_package(program: &Path) -> Result<()> {
-    let packages = read_stdout(command("packaging/deb").arg(program))?;
-    run(command("packaging/check-deb").args(packages.lines()))?;
-    let manual = read_stdout(command("packaging/manual").arg(program))?;
-    let files = packages.lines().chain([manual.as_str()]);
-    let names = files.filter_map(|path| Path::new(path).file_name());
-    let checksums = read_stdout(command("sha256sum").args(names).current_dir(target_dir()))?;
-    let list = target_dir().join("SHA256SUMS");
-    std::fs::write(&list, checksums + "\n")?;
-    println!("{packages}\n{manual}\n{}", list.display());
-    Ok(())
 }
 
 pub(crate) fn build_web() -> Result<()> {

@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use crate::process::{
     command, command_line, read_children_cpu_s, read_stdout, run, run_line, target_dir,
 };
-use crate::{build, code_size, lab, test};
+use crate::{build, code_size, lab, package, test};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Step {
@@ -39,7 +39,7 @@ pub(crate) enum Step {
     Simulation,
     /// The simulation notices each safeguard that is taken away
     Proof,
-    /// The Debian packages and the manual, made of the tests' build
+    /// The packages and the manual, made of the tests' build
     Package,
     /// Extended: real daemons that are killed, disconnected and out of disk space
     Attack,
@@ -161,7 +161,7 @@ impl Step {
             )?),
             Self::Simulation => simulate("--seeds 300 --minutes 1"),
             Self::Proof => simulate("--prove --seeds 100"),
-            Self::Package => build::build_package(&build::build_program()?),
+            Self::Package => package::build_and_check(&build::build_program()?).map(drop),
             Self::Attack => {
                 let mut attack = command_line("tests/attack/attack.py --minutes 2 --program");
                 run(attack.arg(build::build_program()?))

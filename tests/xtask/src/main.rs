@@ -8,6 +8,7 @@ mod check;
 mod code_size;
 mod embedding;
 mod lab;
+mod package;
 mod process;
 mod test;
 
@@ -62,8 +63,10 @@ enum Task {
     Embedding,
     /// Format and build the web interface; needs Node.js 26. Commit its dist/ folder too
     Web,
-    /// Build a release: Debian packages, the manual and checksums; needs dpkg-dev and mdbook
-    Package,
+    /// Build a release in target/packages: .deb, .rpm, a tarball, the manual and checksums
+    ///
+    /// It then checks the packages, which needs lintian.
+    Package(package::Args),
 }
 
 fn main() -> ExitCode {
@@ -95,6 +98,6 @@ fn run_task(task: Task) -> Result<()> {
         Task::Bench { arguments } => bench::run_benchmarks(&arguments),
         Task::Embedding => embedding::run_example(),
         Task::Web => build::build_web(),
-        Task::Package => build::build_package(&build::build_release("gantry")?),
+        Task::Package(args) => package::build_release(&args),
     }
 }
