@@ -6,6 +6,10 @@ use tempfile::TempDir;
 /// The packages that an ordinary Debian server already has when the README starts.
 const SERVER_PACKAGES: &str = "systemd-sysv dbus ifupdown iproute2 procps openssh-client sudo";
 
+/// Of the packages that Gantry's recommends, those that the README's commands need.
+const RECOMMENDED_PACKAGES: &str =
+    "qemu-system-x86 qemu-utils ca-certificates nftables dnsmasq-base";
+
 const SITE: &str = "cloud.debian.org";
 
 /// Returns the indented code blocks of the section that starts with `heading`.
@@ -70,18 +74,23 @@ struct FirstGuest {
 
 impl FirstGuest {
     fn read() -> Self {
-        let [build, install, guest, teardown] = read_code_blocks("README.md", "Your first guest");
-        assert_eq!(build, "cargo build --release");
+        let [install, guest, teardown] = read_code_blocks("README.md", "Your first guest");
         let (launch, log_in) = guest.split_once('\n').expect("two commands");
         Self { install, launch: as_typed(launch), log_in: log_in.to_owned(), teardown }
     }
 
-    /// Boots a server and installs Gantry. The program is built and the packages are installed
-    /// beforehand.
+    /// Boots a server and installs Gantry. The package is built beforehand, and those that it
+    /// recommends for this are installed.
     fn set_up(&self, network: &Network, site: &TempDir, number: u8) -> Container {
-        let (_, packages) = self.install.split_once("apt install ").expect("it names packages");
-        let image = Shell::host().run(&format!("tests/lab/debian {SERVER_PACKAGES} {packages}"));
+        let host = Shell::host();
+        let image = host.run(&format!("tests/lab/debian {SERVER_PACKAGES} {RECOMMENDED_PACKAGES}"));
         let server = boot_server(network, image.text(), site, number);
+        if number == 1 {
+            network.build_packages();
+        }
+        server.run("cp /srv/shared/gantry_*.deb .");
+        let recommended = server.run("dpkg-deb --field gantry_*.deb Recommends");
+        RECOMMENDED_PACKAGES.split(' ').for_each(|package| recommended.assert_matches(package));
         server.run(&self.install);
         server
     }
