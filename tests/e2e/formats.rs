@@ -125,7 +125,7 @@ fn a_daemon_refuses_the_directory_of_a_newer_release_and_changes_no_file() {
         read_tree(&state_dir, &mut after);
         let changed =
             before.keys().chain(after.keys()).filter(|path| before.get(*path) != after.get(*path));
-        assert_eq!(Vec::from_iter(changed), [Path::new(""); 0], "with a newer {file}");
+        assert_eq!(Vec::from_iter(changed), Vec::<&PathBuf>::new(), "with a newer {file}");
     }
 }
 
