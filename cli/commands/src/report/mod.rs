@@ -85,16 +85,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             seen.jobs = collect(&mut unavailable, "jobs", list_jobs(&client)).await;
         }
     }
-    if configuration.is_none() && !args.keep_names {
-        ctx.warn("Warning: without the configuration, no names can be replaced")?;
-    }
     if configuration.is_none() && seen.jobs.take().is_some() {
         unavailable.push("jobs: only the configuration says what to hide in them".to_owned());
     }
-    for part in &unavailable {
-        ctx.warn(&format!("Warning: the report lacks {part}"))?;
-    }
-    seen.unavailable = unavailable;
+    seen.unavailable.clone_from(&unavailable);
 
     let mut report = json!(seen);
     let secrets = configuration.as_mut().map(Secrets::take_from).unwrap_or_default();
@@ -112,7 +106,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     report["gantry"] = json!(env!("CARGO_PKG_VERSION"));
     report["configuration"] = json!(configuration);
-    write(ctx, args.file, report)
+    write(ctx, args.file, report)?;
+
+    if configuration.is_none() && !args.keep_names {
+        ctx.warn("Warning: without the configuration, no names can be replaced")?;
+    }
+    unavailable.iter().try_for_each(|part| ctx.warn(&format!("Warning: the report lacks {part}")))
 }
 
 fn write(ctx: &mut Context<'_>, file: Option<PathBuf>, report: Value) -> Result<(), CommandError> {
