@@ -12,7 +12,8 @@ fn a_report_has_versions_and_failed_jobs_but_no_secret_and_no_name() {
     let key = std::fs::read_to_string(cluster.dir.join("main.key")).expect("the key");
     cluster.run_line(
         "instance add -t diskless -H fake -o noop --no-nics -O password=public-secret \
-         --os-parameters-private word=private-secret --notes=noted-secret --tags=tagged-secret payroll.t",
+         --os-parameters-private word=private-secret --notes=noted-secret \
+         --tags=tagged-secret payroll.t",
     );
     let download =
         ["image", "add", "--no-verify", "--name=x", "http://127.0.0.1:1/?token=url-secret"];

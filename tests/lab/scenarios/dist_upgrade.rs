@@ -7,7 +7,7 @@ use crate::drbd::{IN_SYNC_PATTERN, STATE_COMMAND};
 const ADD_WRITER: &str =
     "gantry instance add -s 8M -H kvm:disk_cache=writethrough --image /srv/slow_writer.img";
 
-/// The machines cannot run apt, so each gets a new system and keeps its state directory and volumes.
+/// The machines cannot run apt, so each gets a new system and keeps its state and volumes.
 #[test]
 #[ignore = "needs the lab"]
 fn a_guest_on_drbd_outlives_the_kernels_and_qemus_of_both_nodes() {

@@ -9,7 +9,7 @@ use gantry_lab::{Output, Shell};
 /// Emulated guests in an emulated machine need minutes to boot.
 const QUALIFY: &str = "gantry cluster qualify --data-size 2M --timeout 15m";
 
-/// Runs a qualification that must pass, with each of `checks` among its results. Returns the report.
+/// Runs a qualification that must pass and include each of `checks`. Returns the report.
 #[track_caller]
 fn assert_qualifies(lab: &Shell, options: &str, checks: &[&str]) -> Output {
     lab.run(&format!("{QUALIFY} {options} >/tmp/report"));

@@ -20,7 +20,8 @@ fn cluster(names: &[&str]) -> Sandbox {
     for (index, name) in names.iter().enumerate() {
         let address = format!("192.0.2.{}", 11 + index);
         lab.run(&format!(
-            "ip netns add {name}; ip link add to{index} up master xen-br0 type veth peer eth0 netns {name}
+            "ip netns add {name}
+             ip link add to{index} up master xen-br0 type veth peer eth0 netns {name}
              ip -n {name} link add br0 up type bridge; ip -n {name} link set eth0 master br0 up
              ip -n {name} address add {address}/24 dev br0; ip -n {name} link set lo up"
         ));
@@ -37,11 +38,14 @@ fn cluster(names: &[&str]) -> Sandbox {
 
 /// Adds what an operator has: a guest, and a repository that would prune its older backup.
 fn add_bystanders(lab: &Sandbox) {
-    lab.run(r#"cp "$REPO/hv/guest/tiny.img" .
-        gantry instance add -t sharedfile -s 4M -B memory=32 -n a --no-nics --image $PWD/tiny.img web1
+    lab.run(
+        r#"cp "$REPO/hv/guest/tiny.img" .
+        gantry instance add -t sharedfile -s 4M -B memory=32 -n a --no-nics \
+          --image $PWD/tiny.img web1
         gantry repository add --key-file key vault $PWD/vault
         gantry backup create web1; gantry backup create web1
-        gantry repository modify --keep-last 1 vault"#);
+        gantry repository modify --keep-last 1 vault"#,
+    );
 }
 
 #[test]
@@ -49,10 +53,13 @@ fn add_bystanders(lab: &Sandbox) {
 fn a_run_changes_nothing_else_and_its_report_names_nothing() {
     let lab = cluster(&["a", "zurich"]);
     add_bystanders(&lab);
-    lab.run("gantry firewall add --rule in:accept,proto=tcp,port=22 only-ssh
+    lab.run(
+        "gantry firewall add --rule in:accept,proto=tcp,port=22 only-ssh
         gantry network create backend
-        gantry network add --network 203.0.113.0/24 dmz; gantry network connect -N mode=routed,link=main dmz
-        gantry network set-firewall dmz only-ssh");
+        gantry network add --network 203.0.113.0/24 dmz
+        gantry network connect -N mode=routed,link=main dmz
+        gantry network set-firewall dmz only-ssh",
+    );
     for (node, other) in [("a", "192.0.2.12"), ("zurich", "192.0.2.11")] {
         lab.run(&format!("ip netns exec {node} sysctl -q net.ipv4.ip_forward=1"));
         lab.run(&format!("ip -n {node} route add 203.0.113.0/24 via {other}"));
@@ -125,8 +132,11 @@ fn cleanup_removes_a_run_whose_machine_died_but_no_clone_of_its_guest() {
 fn guests_migrate_between_two_types_of_processors() {
     let lab = cluster(&["a", "b"]);
     lab.kill_daemon("b");
-    lab.run("sed 's/^model name.*/model name : Other/' /proc/cpuinfo >cpuinfo
-        ip netns exec b sh -c 'mount --bind cpuinfo /proc/cpuinfo; exec gantry daemon --state-dir $PWD/b' >b.log 2>&1 &");
+    lab.run(
+        "sed 's/^model name.*/model name : Other/' /proc/cpuinfo >cpuinfo
+        ip netns exec b sh -c 'mount --bind cpuinfo /proc/cpuinfo
+          exec gantry daemon --state-dir $PWD/b' >b.log 2>&1 &",
+    );
     lab.wait_for("gantry cluster getmaster --state-dir b", ".");
     let report =
         assert_qualifies(&lab, &format!("{KERNEL} --skip storage,networks"), &["change-processor"]);
@@ -138,8 +148,11 @@ const POWER_SWITCH: &str = r#"#!/bin/sh
 cd /run/lab
 case $1 in
 power-off) echo "$2" >>switched-off; touch "$2.off"; ip netns pids "$2" | xargs -r kill -9 ;;
-power-on) rm -f "$2.off"; setsid -f ip netns exec "$2" bin/gantry daemon --state-dir "$PWD/$2" >>"$2.log" 2>&1 ;;
-power-status) if [ -e "$2.off" ]; then echo '{"powered": false}'; else echo '{"powered": true}'; fi ;;
+power-on)
+  rm -f "$2.off"
+  setsid -f ip netns exec "$2" bin/gantry daemon --state-dir "$PWD/$2" >>"$2.log" 2>&1 ;;
+power-status)
+  if [ -e "$2.off" ]; then echo '{"powered": false}'; else echo '{"powered": true}'; fi ;;
 esac"#;
 
 fn cluster_with_power_control() -> Sandbox {
