@@ -117,7 +117,8 @@ impl<'a> Guest<'a> {
         (self.boot_id, _) = self.query_status().await?;
         // Six digits give each line of the ring its 16 bytes.
         let seed = 100_000 + self.number;
-        let (start, size) = (self.layout.area_start.0, self.session.data_size.0);
+        let start = self.layout.area_start.0;
+        let size = self.session.data_size.0;
         self.ask(&format!("open {start} {size} {seed}")).await.map(drop)
     }
 

@@ -142,9 +142,16 @@ struct Counts {
 
 impl Counts {
     fn of(outcomes: &[Outcome]) -> Self {
-        let count =
-            |word| outcomes.iter().filter(|found| result_word(found.verdict) == word).count();
-        Self { passed: count("passed"), failed: count("FAILED"), skipped: count("skipped") }
+        let mut counts = Self { passed: 0, failed: 0, skipped: 0 };
+        for outcome in outcomes {
+            match outcome.verdict {
+                Verdict::Planned => {}
+                Verdict::Passed(_) => counts.passed += 1,
+                Verdict::Failed { .. } => counts.failed += 1,
+                Verdict::Skipped { .. } => counts.skipped += 1,
+            }
+        }
+        counts
     }
 }
 

@@ -40,7 +40,7 @@ const CRON_COMMAND: &str = "gantry local watcher";
 /// The command that prints nothing and exits with 1 on any failure, as in Ganeti.
 const SILENT_COMMAND: &str = "gnt-cluster master-ping";
 
-/// The command that goes on without the parts that it cannot get.
+/// The command that still succeeds if some of its data are unavailable.
 const REPORT_COMMAND: &str = "gantry report";
 
 async fn run_with_failure(

@@ -158,7 +158,7 @@ struct Planner<'a> {
 }
 
 /// Whether a guest can start on another node without a copy of its disks.
-fn can_fail_over(storage: DiskTemplate) -> bool {
+pub(crate) fn can_fail_over(storage: DiskTemplate) -> bool {
     storage.is_mirrored() || storage.is_reachable_everywhere()
 }
 

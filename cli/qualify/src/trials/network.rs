@@ -122,7 +122,7 @@ async fn send_packets(
     if !ping(SMALL_PAYLOAD_BYTES, FIRST_PACKET_SECONDS).await? {
         return Err(Problem::NoPackets.into());
     }
-    // A guest without a configured MTU may get that of its node's bridge.
+    // If the network sets no MTU, each guest may inherit the MTU of its node's bridge.
     let mtu = mtu.max(peer.mtu);
     let header_bytes = if peer.address.is_ipv4() { 28 } else { 48 };
     if !ping(mtu.saturating_sub(header_bytes), LARGE_PACKET_SECONDS).await? {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::{discard_guest, fencing};
 use crate::guest::{Expected, Guest};
 use crate::outcome::{Check, Failure, Measurements, Omission, Outcome, Problem, Subject};
-use crate::plan::{GuestTrial, Step};
+use crate::plan::{GuestTrial, Step, can_fail_over};
 use crate::session::Session;
 use crate::site::Number;
 
@@ -135,7 +135,7 @@ impl Steps<'_, '_> {
         let instance_name = self.guest.name.clone();
         let target_node = self.session.site.node(node).name.clone();
         let storage = self.guest.placement.storage;
-        let job = if storage.is_mirrored() || storage.is_reachable_everywhere() {
+        let job = if can_fail_over(storage) {
             let target_node = (!storage.is_mirrored()).then_some(target_node);
             let op = InstanceMigrate::new(instance_name);
             self.execute(InstanceMigrate { target_node, ignore_ipolicy: true, ..op }).await?
