@@ -131,9 +131,8 @@ impl FaultCode {
 
 /// A failure as reported to other actors and clients: what was attempted, on what, and why it
 /// failed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[error("{message}")]
 pub struct Fault {
     pub code: FaultCode,
     /// One sentence without a full stop.
@@ -151,6 +150,15 @@ pub struct Fault {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<Box<FaultDetail>>,
 }
+
+/// `{}` shows the message, and `{:#}` also the causes, which are text and so cannot be sources.
+impl std::fmt::Display for Fault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if f.alternate() { f.write_str(&self.one_line()) } else { f.write_str(&self.message) }
+    }
+}
+
+impl std::error::Error for Fault {}
 
 /// A cause that is more specific than a [`FaultCode`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -226,7 +234,7 @@ impl Fault {
         let mut fault = Self::new(code, message);
         let mut next = Some(error);
         while let Some(cause) = next {
-            fault.chain.push(cause.to_string());
+            fault.chain.push(format!("{cause:#}"));
             next = cause.source();
         }
         fault
@@ -306,6 +314,16 @@ impl Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fault_keeps_its_causes_inside_another_error() {
+        let inner = Fault::new(FaultCode::WrongState, "no space").context("cannot grow");
+        let outer = Fault::from_error(FaultCode::WrongState, "job 1", &inner);
+
+        assert_eq!(inner.to_string(), "cannot grow");
+        assert_eq!(gantry_wire::ErrorChain(&inner).to_string(), "cannot grow: no space");
+        assert_eq!(outer.one_line(), "job 1: cannot grow: no space");
+    }
 
     #[test]
     fn the_chain_is_kept_in_order() {

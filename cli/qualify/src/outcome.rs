@@ -162,13 +162,7 @@ impl From<Problem> for Failure {
 
 impl From<OperationError> for Failure {
     fn from(error: OperationError) -> Self {
-        match error {
-            // The causes of a fault are not among its sources.
-            OperationError::Failed { job, fault } => {
-                Problem::JobFailed.with(format!("job {job}: {}", fault.one_line()))
-            }
-            other => Problem::JobFailed.with(ErrorChain(&other)),
-        }
+        Problem::JobFailed.with(ErrorChain(&error))
     }
 }
 

@@ -12,10 +12,11 @@ pub struct ErrorChain<'a>(pub &'a dyn Error);
 
 impl fmt::Display for ErrorChain<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)?;
+        // The alternate form includes causes that an error only has as text.
+        write!(f, "{:#}", self.0)?;
         let mut next = self.0.source();
         while let Some(cause) = next {
-            write!(f, ": {cause}")?;
+            write!(f, ": {cause:#}")?;
             next = cause.source();
         }
         Ok(())
