@@ -111,7 +111,10 @@ impl LogicalUnit for ClusterSetParams {
         lines.extend(defaults::apply(self, state, cluster, &mut new)?);
         lines.extend(node_checks::check(self, state, facts)?);
         if self.auto_failover == Some(true) {
-            lines.extend(auto_failover::check(state)?);
+            // The same opcode may set the method of fencing.
+            let mut after = state.clone();
+            after.cluster = Some(new.clone().into());
+            lines.extend(auto_failover::check(&after)?);
         }
         let mut promoted = Promotions::default();
         if let Some(size) = self.candidate_pool_size {

@@ -144,6 +144,17 @@ fn auto_failover_needs_three_nodes_and_an_oob_program() {
     assert!(!fixture.state.cluster.as_ref().expect("there is one").settings.auto_failover);
 }
 
+#[test]
+fn auto_failover_and_its_oob_program_can_be_set_together() {
+    let mut fixture = Fixture::new();
+    let mut op = auto_failover(true);
+    op.ndparams = Some(BTreeMap::from([("oob_program".into(), "/bin/oob".into())]));
+
+    fixture.run(op);
+
+    assert!(fixture.state.has_auto_failover());
+}
+
 // covers: O12
 #[test]
 fn only_the_specified_defaults_and_policy_values_change() {
