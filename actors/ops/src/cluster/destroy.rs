@@ -51,6 +51,15 @@ impl LogicalUnit for ClusterDestroy {
             ));
         }
         state.check_no_detached_disks(None)?;
+        // Their bridges, rules and DHCP servers would outlive the daemon.
+        let private = state.networks.values().filter(|network| network.private.is_some());
+        let private: Vec<&str> = private.map(|network| network.name.as_str()).collect();
+        if !private.is_empty() {
+            let names = private.join(", ");
+            return refuse(format!(
+                "the cluster still has private networks, remove them first: {names}"
+            ));
+        }
         let master = state.master.and_then(|master| state.nodes.get(&master));
         Ok(Plan { master: master.map(|node| node.name.to_string()).unwrap_or_default() })
     }

@@ -37,7 +37,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.warn("The daemon is still stopping; wait for it before you create another cluster.")?;
     }
     ctx.warn(
-        "The cluster's log and keys are kept in the folder left-UUID of the state directory. \
-         Delete it when you no longer need them.",
+        "The cluster's log and keys are kept in the state directory, in a folder whose name begins \
+         with left-. Delete it when you no longer need them.",
     )
 }

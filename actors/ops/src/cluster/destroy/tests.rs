@@ -6,6 +6,7 @@ use gantry_model::opcodes::ClusterDestroy;
 use serde_json::json;
 
 use crate::fixture::{Fixture, instance, node_id};
+use crate::samples::private_networks::create_network;
 
 // covers: O2 L1
 #[test]
@@ -39,4 +40,12 @@ fn destroy_marks_the_cluster_destroyed_and_returns_the_master() {
     let mut fixture = Fixture::single_node();
     assert_eq!(fixture.run(ClusterDestroy {}), json!("node1"));
     assert!(fixture.state.destroyed);
+}
+
+#[test]
+fn a_cluster_with_a_private_network_is_refused() {
+    let mut fixture = Fixture::single_node();
+    fixture.run(create_network("lab", json!({})));
+    let (_, message) = fixture.check_error(ClusterDestroy {});
+    assert!(message.ends_with("private networks, remove them first: lab"), "{message}");
 }
