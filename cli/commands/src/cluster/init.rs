@@ -177,9 +177,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let link = &created.link;
     ctx.print_line(&format!("By default, guests are connected to {link}"))?;
     if !created.has_link {
-        ctx.print_line(&format!(
-            "{link} does not exist on this node: create this bridge, or choose another one with \
-             `gnt-cluster modify -N link=BRIDGE`"
+        ctx.print_message(&format!(
+            "{link} does not exist on this node: create this bridge, choose another one with \
+             `gnt-cluster modify -N link=BRIDGE`, or give guests a network from \
+             `gantry network create`"
         ))?;
     }
     print_start_hint(ctx, &state_dir)

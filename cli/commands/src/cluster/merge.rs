@@ -166,7 +166,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let outcome = merged.map_err(|failure| report_failure(ctx, failure))?;
     printer.result?;
     ctx.set_document(json!({ "nodes": outcome.nodes, "started": outcome.started }));
-    ctx.print_line("The clusters are merged. Check the result with `gnt-cluster verify`.")
+    ctx.print_message("The clusters are merged. Check the result with `gnt-cluster verify`.")
 }
 
 fn print_status(ctx: &mut Context<'_>, status: &MergeStatus) -> Result<(), CommandError> {

@@ -57,7 +57,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.print_line(line)?;
     }
     if !lines.is_empty() {
-        ctx.print_line("`gnt-cluster verify --live` says how to repair each of them.")?;
+        ctx.print_message("`gnt-cluster verify --live` says how to repair each of them.")?;
     }
     if !activations.is_empty() {
         run_many(ctx, activations, submit, true).await?;
