@@ -26,9 +26,25 @@ fn add_pages(command: Command, pages: &mut Vec<(String, Vec<u8>)>) -> std::io::R
     // A manual page has no place for the examples that begin the help, other than its end.
     let examples = command.get_before_help().cloned();
     let command = examples.into_iter().fold(command, Command::after_long_help);
+    // clap_mangen omits the text of an option that only `--help` lists, and not `-h`.
+    let command = command.mut_args(|arg| arg.hide_short_help(false));
     let page = Man::new(command).section(SECTION).source(source).manual("Gantry");
     let mut text = Vec::new();
     page.render(&mut text)?;
     pages.push((page.get_filename(), text));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Arg;
+
+    use super::*;
+
+    #[test]
+    fn a_page_describes_the_options_that_the_short_help_leaves_out() {
+        let rare = Arg::new("rare").long("rare").help("Seldom needed").hide_short_help(true);
+        let pages = render_pages(Command::new("tool").arg(rare)).expect("rendered");
+        assert!(String::from_utf8_lossy(&pages[0].1).contains("Seldom needed"));
+    }
 }
