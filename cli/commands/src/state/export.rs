@@ -1,16 +1,12 @@
 //! The `gantry state export` command.
 
-use std::fs::OpenOptions;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use serde_json::json;
-
-/// The mode of exported files: only the owner may read them.
-const FILE_MODE: u32 = 0o600;
+use tempfile::NamedTempFile;
 
 /// Save the state of the cluster to a file
 ///
@@ -131,21 +127,15 @@ pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
 
 /// Writes a file atomically, so that a full disk does not destroy an older copy.
 fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".new");
-    let temporary = PathBuf::from(name);
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true).mode(FILE_MODE);
-    drop(std::fs::remove_file(&temporary));
-    let written = options.open(&temporary).and_then(|mut file| {
-        file.write_all(bytes)?;
-        file.sync_all()
-    });
-    match written.and_then(|()| std::fs::rename(&temporary, path)) {
-        Ok(()) => Ok(()),
-        Err(error) => {
-            drop(std::fs::remove_file(&temporary));
-            Err(error)
-        }
+    // The rename would replace a link or a device, such as `/dev/stdout`.
+    if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(io::Error::other("it exists, and is not a regular file"));
     }
+    let directory = path.parent().unwrap_or(Path::new("."));
+    // Only the owner may read a temporary file.
+    let mut file = NamedTempFile::new_in(directory)?;
+    file.write_all(bytes)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
 }

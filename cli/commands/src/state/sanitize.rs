@@ -18,7 +18,7 @@ use crate::anonymize::{Scope, anonymize};
 /// read the file before you publish it; `gantry report` leaves out more. It cannot restore a
 /// cluster; `gantry state export` is for that.
 ///
-/// Example: gantry state sanitize /tmp/report/config.json
+/// Example: gantry state sanitize /tmp/gantry-config.json
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// File to write, or - for standard output
