@@ -18,6 +18,9 @@ fn a_report_has_versions_and_failed_jobs_but_no_secret_and_no_name() {
     let download =
         ["image", "add", "--no-verify", "--name=x", "http://127.0.0.1:1/?token=url-secret"];
     cluster.gantry(&[&download[..], &["--submit"]].concat()).success();
+    cluster.gantry(&["instance", "remove-tags", "payroll.t", "absent-secret"]).failure(1);
+    let refused = "instance add -t diskless -H fake -o noop -n absent.t payroll-db.t";
+    cluster.gantry(&Vec::from_iter(refused.split(' '))).failure(1);
     cluster.gantry(&["instance", "grow-disk", "payroll.t", "0", "1M"]).failure(1);
 
     let text = cluster.run_line("report");
@@ -39,4 +42,15 @@ fn without_a_daemon_a_report_has_the_configuration_and_says_what_it_lacks() {
 
     assert_eq!(report["configuration"]["cluster"]["name"], "cluster1.example.com");
     assert!(report["unavailable"].to_string().contains("cluster: "), "{report:#}");
+}
+
+#[test]
+fn a_report_does_not_replace_a_link() {
+    let cluster = Cluster::with_one_node();
+    let link = cluster.dir.join("stdout");
+    std::os::unix::fs::symlink("/dev/null", &link).expect("a link");
+
+    cluster.gantry(&["report", link.to_str().expect("UTF-8")]).failure(1);
+
+    assert!(link.is_symlink());
 }

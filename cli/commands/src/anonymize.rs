@@ -99,7 +99,8 @@ pub(crate) struct Replacements {
     words: BTreeMap<String, String>,
     short_names: BTreeMap<String, String>,
     replaces_ips: bool,
-    /// A number for each /24 or /112 subnet. The host part is kept, so neighbours stay neighbours.
+    /// A number for each /16 of IPv4, and each /64 and /112 of IPv6. The last 16 bits are kept, so
+    /// an address stays inside or outside of a network of the usual sizes.
     subnets: BTreeMap<IpAddr, u16>,
 }
 
@@ -123,6 +124,13 @@ impl Replacements {
                 self.short_names.entry(short.to_owned()).or_insert(format!("{kind}{number}"));
             }
         }
+    }
+
+    /// Adds names that the configuration may lack, such as that of an instance that was refused.
+    pub(crate) fn add_other_names<'a>(&mut self, names: impl IntoIterator<Item = &'a str>) {
+        let is_new = |name: &&str| *name != "default" && !self.short_names.contains_key(*name);
+        let names: Vec<&str> = names.into_iter().filter(is_new).collect();
+        self.add_names("other", "", names);
     }
 
     /// Rewrites every string in a document, but not its keys.
@@ -167,19 +175,25 @@ impl Replacements {
         if !self.replaces_ips || ip.is_loopback() || ip.is_unspecified() {
             return None;
         }
-        let subnet: IpAddr = match ip {
-            IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() & !0xff).into(),
-            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & !0xffff).into(),
-        };
-        let next = u16::try_from(self.subnets.len()).unwrap_or(u16::MAX);
-        let number = *self.subnets.entry(subnet).or_insert(next);
-        let [high, low] = number.to_be_bytes();
         Some(match ip {
-            IpAddr::V4(ip) => Ipv4Addr::new(10, high, low, ip.octets()[3]).to_string(),
+            IpAddr::V4(ip) => {
+                let subnet = self.number_subnet(Ipv4Addr::from_bits(ip.to_bits() & !0xffff));
+                let [high, low] = subnet.to_be_bytes();
+                let [_, _, third, fourth] = ip.octets();
+                Ipv4Addr::new(high.saturating_add(10), low, third, fourth).to_string()
+            }
             IpAddr::V6(ip) => {
-                Ipv6Addr::new(0x2001, 0xdb8, number, 0, 0, 0, 0, ip.segments()[7]).to_string()
+                let [link, block] = [u128::MAX << 64, u128::MAX << 16]
+                    .map(|mask| self.number_subnet(Ipv6Addr::from_bits(ip.to_bits() & mask)));
+                let block = if block == link { 0 } else { block };
+                Ipv6Addr::new(0x2001, 0xdb8, link, 0, 0, 0, block, ip.segments()[7]).to_string()
             }
         })
+    }
+
+    fn number_subnet(&mut self, subnet: impl Into<IpAddr>) -> u16 {
+        let next = u16::try_from(self.subnets.len()).unwrap_or(u16::MAX);
+        *self.subnets.entry(subnet.into()).or_insert(next)
     }
 }
 
@@ -195,12 +209,14 @@ mod tests {
             ("/srv/b.corp/disk", "/srv/node2.example.com/disk"),
             ("home:a-1.corp", "home:node1.example.com"),
             ("ab.corp", "ab.corp"),
-            ("192.0.2.7:1811", "10.0.0.7:1811"),
-            ("198.51.100.1-198.51.100.9", "10.0.1.1-10.0.1.9"),
-            ("192.0.2.0/24", "10.0.0.0/24"),
+            ("192.0.2.7:1811", "10.0.2.7:1811"),
+            ("198.51.100.1-198.51.100.9", "10.1.100.1-10.1.100.9"),
+            ("192.0.2.0/24", "10.0.2.0/24"),
             ("[fd00:1::5]:1811", "[2001:db8:2::5]:1811"),
             ("backup-b.corp.img dns:a-1", "backup-node2.example.com.img dns:node1"),
-            ("gw:fd00:1::6 ip_192.0.2.8", "gw:2001:db8:2::6 ip_10.0.0.8"),
+            ("gw:fd00:1::6 ip_192.0.2.8", "gw:2001:db8:2::6 ip_10.0.2.8"),
+            ("fd00:1::aa:bb:cc:7", "2001:db8:2::3:7"),
+            ("172.20.16.0/20 has 172.20.29.255", "10.4.16.0/20 has 10.4.29.255"),
             ("aa:00:00:12:34:56", "aa:00:00:12:34:56"),
             ("127.0.0.1", "127.0.0.1"),
         ] {

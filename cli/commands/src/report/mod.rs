@@ -20,7 +20,7 @@ use gantry_wire::ErrorChain;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use self::secrets::Secrets;
+use self::secrets::{Secrets, hide_output};
 use crate::anonymize::{Scope, anonymize};
 use crate::cluster::findings::{format_finding, sort_findings};
 use crate::state::{load_configuration, save};
@@ -34,17 +34,21 @@ const JOBS_MAX: usize = 50;
 /// How many lines of the daemon's log are included.
 const LOG_LINES: usize = 1000;
 
+/// The fields in which an opcode may name something that does not exist.
+const NAME_FIELDS: [&str; 5] =
+    ["instance_name", "node_name", "group_name", "network_name", "new_name"];
+
 /// Collect what a bug report needs, without secrets
 ///
 /// The report is a JSON file with the versions of all nodes, the findings of `doctor` and `verify`,
 /// the latest jobs that have failed or not ended, the end of this machine's daemon log, and the
 /// configuration. A part that is unavailable is listed with the reason.
 ///
-/// Keys, passwords, OS parameters, notes, tags, URLs and the output of jobs are left out. The names
-/// and IP addresses in the configuration are replaced everywhere. Paths and other names remain, so
-/// read the file before you publish it.
+/// Keys, passwords, OS parameters, notes, tags, URLs, and the arguments and output of programs are
+/// left out. The names and IP addresses in the configuration are replaced everywhere. Paths and
+/// other names remain, so read the file before you publish it.
 ///
-/// Example: gantry report /tmp/report/gantry.json
+/// Example: gantry report /tmp/gantry-report.json
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// File to write; the default is standard output
@@ -53,6 +57,9 @@ pub(crate) struct Args {
     /// Keep names and IP addresses; secrets are still left out
     #[arg(long)]
     keep_names: bool,
+    /// Keep the arguments and output of programs that errors quote; they may contain secrets
+    #[arg(long)]
+    keep_output: bool,
 }
 
 /// The parts that may quote anything. Each is `None` if it is unavailable.
@@ -69,6 +76,7 @@ struct Observations {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let mut unavailable = Vec::new();
+    let mut jobs = None;
     let mut configuration =
         collect(&mut unavailable, "configuration", load_configuration(ctx, None)).await;
     let mut seen = Observations {
@@ -82,27 +90,28 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         if seen.cluster.is_some() {
             seen.nodes = collect(&mut unavailable, "nodes", describe_nodes(&client)).await;
             seen.verify = collect(&mut unavailable, "verify", list_findings(&client)).await;
-            seen.jobs = collect(&mut unavailable, "jobs", list_jobs(&client)).await;
+            jobs = collect(&mut unavailable, "jobs", list_jobs(&client)).await;
         }
     }
-    if configuration.is_none() && seen.jobs.take().is_some() {
+    if configuration.is_none() && jobs.take().is_some() {
         unavailable.push("jobs: only the configuration says what to hide in them".to_owned());
     }
+    seen.jobs = jobs.as_ref().map(|jobs| jobs.iter().map(describe_job).collect());
+    let ops = jobs.iter().flatten().flat_map(|job| job.ops.iter());
+    let mut opcodes: Vec<Value> = ops.map(|op| json!(op.input.op)).collect();
     seen.unavailable.clone_from(&unavailable);
 
     let mut report = json!(seen);
-    let secrets = configuration.as_mut().map(Secrets::take_from).unwrap_or_default();
+    let mut secrets = Secrets::default();
+    configuration.iter_mut().chain(&mut opcodes).for_each(|document| secrets.take_from(document));
     secrets.hide_in(&mut report);
+    if !args.keep_output {
+        for part in ["verify", "jobs", "daemon_log"] {
+            hide_output(&mut report[part]);
+        }
+    }
     if !args.keep_names {
-        let scope = Scope {
-            names: true,
-            ips: true,
-            os_names: false,
-            volumes: false,
-            domain: "example.com",
-        };
-        let mut empty = json!({});
-        anonymize(configuration.as_mut().unwrap_or(&mut empty), &scope).apply(&mut report);
+        replace_names(&mut report, configuration.as_mut().unwrap_or(&mut json!({})), &opcodes);
     }
     report["gantry"] = json!(env!("CARGO_PKG_VERSION"));
     report["configuration"] = json!(configuration);
@@ -112,6 +121,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.warn("Warning: without the configuration, no names can be replaced")?;
     }
     unavailable.iter().try_for_each(|part| ctx.warn(&format!("Warning: the report lacks {part}")))
+}
+
+fn replace_names(report: &mut Value, configuration: &mut Value, opcodes: &[Value]) {
+    let scope =
+        Scope { names: true, ips: true, os_names: false, volumes: false, domain: "example.com" };
+    let mut replacements = anonymize(configuration, &scope);
+    let fields = opcodes.iter().flat_map(|op| NAME_FIELDS.map(|field| &op[field]));
+    replacements.add_other_names(fields.filter_map(Value::as_str));
+    replacements.apply(report);
 }
 
 fn write(ctx: &mut Context<'_>, file: Option<PathBuf>, report: Value) -> Result<(), CommandError> {
@@ -204,14 +222,14 @@ async fn list_findings(client: &Client) -> Result<Vec<String>, ClientError> {
     Ok(sort_findings(&health).into_iter().map(format_finding).collect())
 }
 
-async fn list_jobs(client: &Client) -> Result<Vec<Value>, ClientError> {
+async fn list_jobs(client: &Client) -> Result<Vec<JobRecord>, ClientError> {
     let mut jobs: Vec<JobView> = client.list(&[]).await?;
     jobs.retain(|job| job.status == JobStatus::Error || !job.status.is_final());
     let ids: Vec<JobId> = jobs.iter().rev().take(JOBS_MAX).map(|job| job.id).collect();
     if ids.is_empty() {
         return Ok(Vec::new());
     }
-    Ok(client.query_jobs(ids).await?.iter().map(describe_job).collect())
+    client.query_jobs(ids).await
 }
 
 /// Leaves out the input, whose parameters may be secret, and the log, which quotes scripts.

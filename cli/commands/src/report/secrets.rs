@@ -6,11 +6,13 @@ use serde_json::Value;
 
 const HIDDEN: &str = "<hidden>";
 
-/// The fields of the configuration whose values are free text, or are passed to scripts.
-const FREE_TEXT_FIELDS: [&str; 12] = [
+/// The fields of the configuration and of opcodes whose values are free text, or are passed to
+/// scripts.
+const FREE_TEXT_FIELDS: [&str; 13] = [
     "bootloader_args",
     "default_iallocator_params",
     "extra_config",
+    "fence_address",
     "fence_options",
     "fence_user",
     "filters",
@@ -26,18 +28,19 @@ const FREE_TEXT_FIELDS: [&str; 12] = [
 /// words.
 const WORD_CHARS_MIN: usize = 8;
 
-/// The values that were taken from a configuration, and their words.
+/// What precedes the output of another program in our errors. The daemon's log escapes line breaks.
+const OUTPUT_MARKERS: [&str; 5] = [" ends: ", "output: ", "helper: ", "\n", "\\n"];
+
+/// The values that were taken from documents, and their words.
 #[derive(Default)]
 pub(super) struct Secrets {
     texts: BTreeSet<String>,
 }
 
 impl Secrets {
-    /// Hides the free text and the URLs in a configuration.
-    pub(super) fn take_from(configuration: &mut Value) -> Self {
-        let mut secrets = Self::default();
-        secrets.take(configuration, false);
-        secrets
+    /// Hides the free text and the URLs in a configuration or an opcode, and remembers them.
+    pub(super) fn take_from(&mut self, document: &mut Value) {
+        self.take(document, false);
     }
 
     fn take(&mut self, value: &mut Value, is_free_text: bool) {
@@ -79,6 +82,34 @@ impl Secrets {
     }
 }
 
+/// Cuts each string of a document where it begins to quote the arguments or the output of another
+/// program. Those can contain values that the configuration no longer has, or never had.
+pub(super) fn hide_output(value: &mut Value) {
+    match value {
+        Value::String(text) => {
+            if let Some(start) = find_output(text) {
+                *text = format!("{} {HIDDEN}", text[..start].trim_end());
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(hide_output),
+        Value::Object(fields) => fields.values_mut().for_each(hide_output),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+fn find_output(text: &str) -> Option<usize> {
+    // Errors quote command lines in backticks, and also the commands that they recommend.
+    let openings = text.match_indices('`').step_by(2).map(|(index, _)| index + 1);
+    let arguments = openings.filter_map(|start| {
+        let (program, _) = text[start..].split_once(' ')?;
+        let is_advice = program == "gantry" || program.starts_with("gnt-") || program.contains('`');
+        (!is_advice).then_some(start + program.len())
+    });
+    let outputs =
+        OUTPUT_MARKERS.iter().filter_map(|marker| Some(text.find(marker)? + marker.len()));
+    arguments.chain(outputs).min()
+}
+
 /// Keeps only the scheme of each URL. A token can be in any other part, as with webhooks.
 fn hide_urls(text: &str) -> String {
     let hide = |word: &str| match word.split_once("://") {
@@ -104,13 +135,38 @@ mod tests {
             json!({ "web1": { "osparams": { "user-data": user_data }, "os": "a" } });
         let mut log = json!(["the script printed: chpasswd root:correct-horse"]);
 
-        Secrets::take_from(&mut configuration).hide_in(&mut log);
+        let mut secrets = Secrets::default();
+        secrets.take_from(&mut configuration);
+        secrets.hide_in(&mut log);
 
         assert_eq!(
             configuration,
             json!({ "web1": { "osparams": { "user-data": HIDDEN }, "os": "a" } })
         );
         assert_eq!(log, json!(["the script printed: chpasswd root:<hidden>"]));
+    }
+
+    #[test]
+    fn the_arguments_and_the_output_of_programs_are_cut_off() {
+        let advice = "run `gantry node list`, or `doctor` there";
+        let mut texts = json!([
+            "start: `/usr/bin/qemu -object secret,data=x` ended with 1",
+            "could not start instance a; log ends: \"data=x\"",
+            "script create failed\n+ pw=x",
+            "fault=\"script create failed\\n+ pw=x\"",
+            advice,
+        ]);
+
+        hide_output(&mut texts);
+
+        let expected = [
+            "start: `/usr/bin/qemu <hidden>",
+            "could not start instance a; log ends: <hidden>",
+            "script create failed <hidden>",
+            "fault=\"script create failed\\n <hidden>",
+            advice,
+        ];
+        assert_eq!(texts, json!(expected));
     }
 
     #[test]
