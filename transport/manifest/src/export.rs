@@ -6,6 +6,7 @@ use gantry_model::config::backups::Repository;
 use gantry_model::config::cloud_init::{SSH_KEYS, USER_DATA};
 use gantry_model::config::drills::{BootSign, is_drill_copy};
 use gantry_model::config::images::{Image, check_image_location};
+use gantry_model::config::qualification::is_test_guest;
 use gantry_model::config::{AdminState, Instance, Network, Nic};
 use gantry_model::messages::Configuration;
 use gantry_model::names::ProjectName;
@@ -36,7 +37,9 @@ pub fn export(name: String, configuration: &Configuration) -> api::Manifest {
         settings: describe_project(project),
     });
     let mut instances = Vec::from_iter(&configuration.instances);
-    instances.retain(|instance| instance.forthcoming.is_none() && !is_drill_copy(instance));
+    instances.retain(|instance| {
+        instance.forthcoming.is_none() && !is_drill_copy(instance) && !is_test_guest(instance)
+    });
     instances.sort_by_cached_key(|instance| nice_key(instance.name.as_str()));
     api::Manifest {
         name,

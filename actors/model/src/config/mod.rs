@@ -35,6 +35,7 @@ pub mod pci;
 mod policy;
 mod policy_violation;
 pub mod private_network;
+pub mod qualification;
 mod rate_limits;
 pub mod replicas;
 pub mod repository_key;

@@ -3,6 +3,7 @@
 use gantry_engine::guests::{MigrationBlocker, find_observed_blocker};
 use gantry_engine::query::{InstanceProblems, instance_problems};
 use gantry_model::config::disks::DiskProblem;
+use gantry_model::config::qualification::is_test_guest;
 use gantry_model::config::{AdminState, Defaults, DetachedDisk, Disk, Instance, Node};
 use gantry_model::messages::is_merge_tag;
 use gantry_model::rpc::report::GuestState;
@@ -58,7 +59,7 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
         check_async_replica(scope, instance, findings);
         super::addresses::check_instance(scope, &host_addresses, instance, findings);
         let policy_violations = find_violations(&policy, cluster, instance);
-        if !policy_violations.is_empty() {
+        if !policy_violations.is_empty() && !is_test_guest(instance) {
             let fix = format!("run `gnt-instance modify {name}`, or change the group's policy");
             findings.add_warning(
                 Code::InstancePolicy,

@@ -15,6 +15,7 @@ use gantry_model::config::Instance;
 use gantry_model::config::backups::{Repository, RepositoryChange};
 use gantry_model::config::disks::DiskKind;
 use gantry_model::config::drills::is_drill_copy;
+use gantry_model::config::qualification::is_test_guest;
 use gantry_model::jobs::JobRecord;
 use gantry_model::jobs::Origin;
 use gantry_model::names::{InstanceName, RepositoryName};
@@ -89,6 +90,7 @@ pub(super) fn is_covered(instance: &Instance, repository: &Repository) -> bool {
     has_data
         && repository.copy_of.is_none()
         && !is_drill_copy(instance)
+        && !is_test_guest(instance)
         && instance.forthcoming.is_none()
         && instance.deleted.is_none()
         && repository.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))

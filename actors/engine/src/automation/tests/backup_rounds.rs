@@ -135,3 +135,20 @@ fn the_round_of_a_copy_copies_and_prunes_and_backs_nothing_up() {
     let ops: Vec<_> = log.state.jobs.values().map(|job| &job.ops[0].input.op).collect();
     assert!(matches!(ops[..], [OpCode::BackupCopy(_), OpCode::BackupPrune(_)]), "{ops:?}");
 }
+
+#[test]
+fn a_round_skips_the_guests_of_a_qualification_but_not_their_clones() {
+    let mut log = cluster("UTC", SPRING);
+    for (number, name) in [(2, "qualify-000000ab-1"), (3, "qualify-000000ab-1-copy")] {
+        let guest = Instance {
+            name: name.parse().expect("a name"),
+            tags: vec!["gantry:qualify:000000ab".into()],
+            disk_template: DiskTemplate::Diskless,
+            disks: Vec::new(),
+            ..instance(number)
+        };
+        log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(guest))]);
+    }
+    let repository = log.state.repositories.values().next().expect("one");
+    assert_eq!(log.state.count_covered(repository), 2);
+}
