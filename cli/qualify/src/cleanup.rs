@@ -12,8 +12,10 @@ use gantry_client::{Client, ClientError, View};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_host::{Command, SocketChild};
+use gantry_model::config::backups::BackupInfo;
+use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{JOB_WAIT_MAX, UploadImage, UploadStep};
-use gantry_model::names::{InstanceName, RepositoryName};
+use gantry_model::names::{InstanceName, NodeName, RepositoryName};
 use gantry_model::opcodes::{
     BackupCatalog, BackupPrune, FirewallRemove, ImageRemove, InstanceRemove,
 };
@@ -40,8 +42,16 @@ const PRUNED_BACKUPS_MAX: usize = 1_000;
 #[derive(Deserialize)]
 struct InstanceRow {
     name: InstanceName,
+    uuid: InstanceUuid,
     tags: Vec<String>,
     serial_no: u64,
+}
+
+impl InstanceRow {
+    /// An operator's clone of a test guest has its tag, but another name.
+    fn belongs_to(&self, run: RunId) -> bool {
+        run.has_instance_name(&self.name) && self.tags.contains(&run.tag())
+    }
 }
 
 impl View for InstanceRow {
@@ -51,24 +61,29 @@ impl View for InstanceRow {
 /// Lists the runs that have left something, or that have not ended yet.
 pub(crate) async fn find_runs(client: &Client) -> Result<BTreeSet<RunId>, ClientError> {
     let images = client.query_cluster().await?.cluster.images;
-    Ok(images.iter().filter_map(|image| RunId::from_image_name(&image.name)).collect())
+    Ok(images.iter().filter_map(|image| RunId::from_image(&image.name, &image.source)).collect())
+}
+
+/// Lists the nodes that a run has taken out of service.
+pub(crate) async fn find_nodes(client: &Client, run: RunId) -> Result<Vec<NodeName>, ClientError> {
+    let nodes = client.list::<NodeRow>(&[]).await?.into_iter();
+    Ok(nodes.filter(|node| node.tags.contains(&run.tag())).map(|node| node.name).collect())
 }
 
 /// Removes everything of a run. Its images go last, because they mark the run as unfinished.
 pub(crate) async fn clean_up(cluster: &Cluster, run: RunId) -> Result<(), Failure> {
     end_jobs(&cluster.client, run).await?;
     let mut results = Vec::new();
-    for node in cluster.client.list::<NodeRow>(&[]).await? {
-        if node.tags.contains(&run.tag()) {
-            results.push(restore_node(cluster, run, &node.name).await);
-        }
+    for node in find_nodes(&cluster.client, run).await? {
+        results.push(restore_node(cluster, run, &node).await);
     }
     let instances: Vec<InstanceRow> = cluster.client.list(&[]).await?;
+    let foreign = instances.iter().filter(|row| !row.belongs_to(run)).map(|row| row.uuid).collect();
     results
         .extend(join_all(instances.into_iter().map(|row| remove_if_own(cluster, run, row))).await);
     for (repository, _) in cluster.client.query_repositories().await? {
         if repository.as_of.is_none() {
-            results.push(remove_backups(cluster, run, repository.name).await);
+            results.push(remove_backups(cluster, run, repository.name, &foreign).await);
         }
     }
     results.into_iter().collect::<Result<(), _>>()?;
@@ -110,9 +125,8 @@ pub(crate) async fn remove_instance(
     remove_if_own(cluster, run, cluster.client.get(run.instance_name(number).as_str()).await?).await
 }
 
-/// An operator's clone of a test guest has its tag, but another name.
 async fn remove_if_own(cluster: &Cluster, run: RunId, row: InstanceRow) -> Result<(), Failure> {
-    if run.has_instance_name(&row.name) && row.tags.contains(&run.tag()) {
+    if row.belongs_to(run) {
         let op = InstanceRemove {
             shutdown_timeout: Seconds(Millis(0)),
             serial: Some(row.serial_no),
@@ -123,12 +137,17 @@ async fn remove_if_own(cluster: &Cluster, run: RunId, row: InstanceRow) -> Resul
     Ok(())
 }
 
-/// A repository's schedule may have backed up test guests too, so every repository is searched.
+/// Somebody may have backed up test guests with all others, so every repository is searched.
+/// The backups of `foreign` instances and of projects stay, whatever their names are.
 async fn remove_backups(
     cluster: &Cluster,
     run: RunId,
     name: RepositoryName,
+    foreign: &BTreeSet<InstanceUuid>,
 ) -> Result<(), Failure> {
+    let is_own = |backup: &BackupInfo| {
+        backup.project.is_none() && backup.instance_uuid.is_none_or(|uuid| !foreign.contains(&uuid))
+    };
     let repository = Some(name);
     let list = async |instance_name| {
         let op = BackupCatalog { repository: repository.clone(), instance_name, backup: None };
@@ -138,7 +157,8 @@ async fn remove_backups(
     let instances: BTreeSet<_> = latest.filter(|name| run.has_instance_name(name)).collect();
     let mut ids = Vec::new();
     for instance in instances {
-        ids.extend(list(Some(instance)).await?.iter().map(|backup| backup.id.to_string()));
+        let own = list(Some(instance)).await?.into_iter().filter(is_own);
+        ids.extend(own.map(|backup| backup.id.to_string()));
     }
     // An empty list would mean all backups that have expired, and `chunks` never returns one.
     for backups in ids.chunks(PRUNED_BACKUPS_MAX) {

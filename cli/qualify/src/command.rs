@@ -8,6 +8,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_model::config::images::upload_location;
 use gantry_model::messages::{FILE_CHUNK_BYTES, UploadImage, UploadStep};
+use gantry_model::names::NodeName;
 use gantry_model::opcodes::ImageAdd;
 use gantry_model::units::{MiB, Millis};
 use gantry_wire::ErrorChain;
@@ -16,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::args::Args;
-use crate::cleanup::{Cleaner, clean_up, find_runs, serve_as_cleaner};
+use crate::cleanup::{Cleaner, clean_up, find_nodes, find_runs, serve_as_cleaner};
 use crate::image::{self, Image};
 use crate::outcome::{Failure, Outcome};
 use crate::plan::{Plan, Selection, make_plan};
@@ -57,7 +58,11 @@ pub async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> 
     let refuse = |error| CommandError::argument(ErrorChain(&error).to_string());
     let selection = Selection::resolve(&site, &args).map_err(refuse)?;
     let plan = make_plan(&site, &selection).map_err(refuse)?;
+    let images = build_images(&args, &plan).await;
     if args.plan {
+        if let Err(reason) = images {
+            ctx.warn(&format!("Warning: {reason}"))?;
+        }
         return print_plan(ctx, &site, &plan);
     }
     for outcome in &plan.decided {
@@ -66,13 +71,7 @@ pub async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> 
     if plan.planned().is_empty() {
         return Err(CommandError::argument("nothing is left to test"));
     }
-    let mut images = Vec::new();
-    for kind in plan.images() {
-        let built = image::build(kind, args.kernel.as_deref(), args.data_size).await;
-        images.push(built.map_err(|error| {
-            CommandError::failure(format!("cannot build the test guest: {}", ErrorChain(&error)))
-        })?);
-    }
+    let images = images.map_err(CommandError::failure)?;
     if !selection.fenced.is_empty() && !args.force {
         confirm_fencing(ctx, &site, &selection).await?;
     }
@@ -84,6 +83,16 @@ pub async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> 
     }
     let job = Qualification { args: &args, cluster: &cluster, site: &site, selection: &selection };
     job.run(ctx, &plan, &images).await
+}
+
+async fn build_images(args: &Args, plan: &Plan) -> Result<Vec<Image>, String> {
+    let describe = |error| format!("cannot build the test guest: {}", ErrorChain(&error));
+    let mut images = Vec::new();
+    for kind in plan.images() {
+        let built = image::build(kind, args.kernel.as_deref(), args.data_size).await;
+        images.push(built.map_err(describe)?);
+    }
+    Ok(images)
 }
 
 fn print_plan(ctx: &mut Context<'_>, site: &Site, plan: &Plan) -> Result<(), CommandError> {
@@ -103,7 +112,8 @@ async fn confirm_fencing(
     let names = selection.fenced.iter().map(|node| site.node(*node).name.as_str());
     let question = format!(
         "This cuts the power of {}, and of everything else that runs there, such as Ceph.\n\
-         If a controller's address is wrong, it cuts the power of another machine. Continue?",
+         If a controller's address is wrong, it cuts the power of another machine.\n\
+         While a master candidate is off, another node may get its role and the keys. Continue?",
         Vec::from_iter(names).join(", ")
     );
     confirm_or_abort(ctx, &question, "Test the cluster, and switch these nodes off and on").await
@@ -119,21 +129,41 @@ async fn clean_up_earlier_runs(
     if runs.is_empty() {
         return ctx.print_message("No qualification has left anything.");
     }
+    let mut is_complete = true;
     for run in runs {
+        let nodes = find_nodes(&cluster.client, run).await?;
+        let nodes = Vec::from_iter(nodes.iter().map(NodeName::as_str)).join(", ");
         if !is_forced {
-            let question = format!(
-                "Remove the instances, backups and images {}*? If that qualification is still \
-                 running, it fails.",
-                run.name_prefix()
-            );
-            confirm_or_abort(ctx, &question, "Remove them").await?;
+            confirm_cleanup(ctx, run, &nodes).await?;
         }
-        clean_up(cluster, run)
-            .await
-            .map_err(|failure| CommandError::failure(describe(&failure)))?;
-        ctx.print_message(&format!("Removed what qualification {run} had left."))?;
+        if !nodes.is_empty() {
+            ctx.warn(&format!("Switching on {nodes}, which qualification {run} was testing"))?;
+        }
+        match clean_up(cluster, run).await {
+            Ok(()) => ctx.print_message(&format!("Removed what qualification {run} had left."))?,
+            Err(failure) => {
+                is_complete = false;
+                ctx.warn(&format!("The cleanup of {run} is incomplete: {}", describe(&failure)))?;
+            }
+        }
+    }
+    if !is_complete {
+        return Err(CommandError::failure("something is left; repair that, and try again"));
     }
     Ok(())
+}
+
+async fn confirm_cleanup(
+    ctx: &mut Context<'_>,
+    run: RunId,
+    nodes: &str,
+) -> Result<(), CommandError> {
+    let mut question = format!("Remove the instances, backups and images {}*", run.name_prefix());
+    if !nodes.is_empty() {
+        question += &format!(", and switch on {nodes} and put it back into service");
+    }
+    question += "? If that qualification is still running, it fails.";
+    confirm_or_abort(ctx, &question, "Clean up").await
 }
 
 fn describe(Failure { problem, details }: &Failure) -> String {

@@ -3,13 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use gantry_model::config::images::upload_location;
+use gantry_model::config::qualification::{NAME_PREFIX, TAG_PREFIX};
 use gantry_model::names::{ImageName, InstanceName, RuleSetName};
 use uuid::Uuid;
 
 use crate::image::ImageKind;
-
-const NAME_PREFIX: &str = "qualify-";
-const TAG_PREFIX: &str = "gantry:qualify:";
 
 /// Displayed as eight hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,11 +47,14 @@ impl RunId {
         ImageName::new(&format!("{}{}", self.name_prefix(), kind.as_str())).expect("a valid name")
     }
 
-    /// The run for which [`Self::image_name`] returns this name.
-    pub(crate) fn from_image_name(name: &ImageName) -> Option<Self> {
+    /// The run that has uploaded an image. The name alone could be an operator's, such as
+    /// `qualify-20270110-root`.
+    pub(crate) fn from_image(name: &ImageName, source: &str) -> Option<Self> {
         let (id, _) = name.as_str().strip_prefix(NAME_PREFIX)?.split_once('-')?;
         let run: Self = id.parse().ok()?;
-        ImageKind::ALL.iter().any(|kind| run.image_name(*kind) == *name).then_some(run)
+        let is_own =
+            |kind| run.image_name(kind) == *name && upload_location(run.upload_id(kind)) == source;
+        ImageKind::ALL.into_iter().any(is_own).then_some(run)
     }
 
     /// The id under which an image is uploaded, so that a cleanup can discard an unfinished one.
@@ -91,9 +93,11 @@ mod tests {
         assert!(has("qualify-000000ab-7"));
         assert!(!has("qualify-000000ab-7-copy") && !has("qualify-000000ac-7"));
 
-        let owner = |name| RunId::from_image_name(&ImageName::new(name).expect("valid"));
-        assert_eq!(owner("qualify-000000ab-boot"), Some(run));
-        assert_eq!(owner("qualify-000000ab-mine"), None);
-        assert_eq!(owner("qualify-ab-boot"), None);
+        let upload = upload_location(run.upload_id(ImageKind::BootDisk));
+        let owner = |name, source| RunId::from_image(&ImageName::new(name).expect("valid"), source);
+        assert_eq!(owner("qualify-000000ab-boot", &upload), Some(run));
+        assert_eq!(owner("qualify-000000ab-boot", "/srv/mine.img"), None);
+        assert_eq!(owner("qualify-000000ab-mine", &upload), None);
+        assert_eq!(owner("qualify-ab-boot", &upload), None);
     }
 }

@@ -113,6 +113,7 @@ pub(crate) struct NodeRow {
     group: GroupName,
     pub(crate) offline: bool,
     pub(crate) drained: bool,
+    pub(crate) master_candidate: bool,
     vm_capable: bool,
     in_maintenance: bool,
     pub(crate) pinst_list: Vec<InstanceName>,

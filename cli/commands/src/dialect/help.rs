@@ -62,6 +62,7 @@ const USUAL_OPTIONS: &[(&str, &str)] = &[
     ("instance start", "all node tags boot-cdrom paused"),
     ("instance stop", "force timeout all node tags"),
     ("instance migrate", "allow-failover cleanup"),
+    ("cluster qualify", "node storage skip fence cleanup timeout"),
     ("backup restore", "from backup repository live node storage"),
     ("cluster set", "auto-failover enabled-hypervisors enabled-disk-templates master-ip"),
     ("node set", "drained offline master-candidate address"),

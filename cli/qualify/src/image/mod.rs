@@ -52,7 +52,9 @@ impl ImageKind {
 pub(crate) enum ImageError {
     #[error("busybox is not installed; on Debian, run `apt install busybox`")]
     NoBusybox,
-    #[error("/boot has no kernel; name one with --kernel, or run this command on a node")]
+    #[error(
+        "/boot has no kernel; install one, such as linux-image-amd64, or name one with --kernel"
+    )]
     NoKernel,
     #[error("{0} must be called ROOT/boot/vmlinuz-VERSION, so that its modules can be found")]
     KernelName(PathBuf),

@@ -11,11 +11,11 @@ use crate::site::{Number, Site, numbered};
 /// Why a run cannot begin.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanError {
-    #[error("{option}: the cluster has no {name}; it has {known}")]
+    #[error("{option}: {name} is unknown; the cluster has {known}")]
     Unknown { option: &'static str, name: String, known: String },
     #[error("{option}: {name} is ambiguous; give the full name")]
     Ambiguous { option: &'static str, name: String },
-    #[error("--hypervisor: {0}")]
+    #[error("--hypervisor")]
     Parameters(#[from] ParamsError),
     #[error("--fence: {node} cannot be switched off, because {reason}")]
     Fencing { node: NodeName, reason: &'static str },

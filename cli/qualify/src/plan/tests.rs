@@ -139,5 +139,5 @@ fn a_node_that_the_cluster_needs_is_not_switched_off() {
 #[test]
 fn an_unknown_name_is_refused_with_the_known_ones() {
     let error = plan(&site(&["a"]), "--storage rbd").expect_err("refused");
-    assert_eq!(error.to_string(), "--storage: the cluster has no rbd; it has drbd, plain");
+    assert_eq!(error.to_string(), "--storage: rbd is unknown; the cluster has drbd, plain");
 }

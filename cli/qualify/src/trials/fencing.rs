@@ -1,5 +1,6 @@
 //! Switches a node off under a test guest, and puts the node back into service.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gantry_client::views::InstanceView;
@@ -39,9 +40,55 @@ pub(super) async fn test(session: &Session<'_>, guest: &mut Guest<'_>) -> Result
     // The tag tells a cleanup to put the node back into service.
     let object = TagObject::Node(node.clone());
     cluster.execute(TagsSet { object, tags: vec![session.run.tag()] }).await?;
-    let result = switch_off_and_verify(session, guest, node).await;
-    let restored = restore_node(cluster, session.run, node).await;
+    let mut substitutes = Vec::new();
+    let trial = async {
+        // No instance can arrive at a drained node, so what is checked next stays true.
+        substitutes = drain(cluster, node).await?;
+        switch_off_and_verify(session, guest, node).await
+    };
+    let result = trial.await;
+    let restored = async {
+        restore_node(cluster, session.run, node).await?;
+        restore_roles(cluster, node, substitutes).await
+    };
+    let restored = restored.await;
     result.and_then(|seconds| restored.map(|()| seconds))
+}
+
+async fn list_candidates(cluster: &Cluster) -> Result<BTreeSet<NodeName>, Failure> {
+    let nodes = cluster.client.list::<NodeRow>(&[]).await?.into_iter();
+    Ok(nodes.filter(|node| node.master_candidate).map(|node| node.name).collect())
+}
+
+/// Returns the nodes that have become master candidates in place of the drained one.
+async fn drain(cluster: &Cluster, node: &NodeName) -> Result<Vec<NodeName>, Failure> {
+    let before = list_candidates(cluster).await?;
+    let op = NodeSetParams {
+        drained: Some(true),
+        auto_promote: true,
+        ..NodeSetParams::new(node.clone())
+    };
+    cluster.execute(op).await?;
+    Ok(list_candidates(cluster).await?.difference(&before).cloned().collect())
+}
+
+/// The operator may have chosen the candidates, for example one in each room.
+async fn restore_roles(
+    cluster: &Cluster,
+    node: &NodeName,
+    substitutes: Vec<NodeName>,
+) -> Result<(), Failure> {
+    let set_candidate = |node, is_candidate| {
+        let op = NodeSetParams { master_candidate: Some(is_candidate), ..NodeSetParams::new(node) };
+        cluster.execute(op)
+    };
+    if !substitutes.is_empty() {
+        set_candidate(node.clone(), true).await?;
+    }
+    for substitute in substitutes {
+        set_candidate(substitute, false).await?;
+    }
+    Ok(())
 }
 
 async fn switch_off_and_verify(
@@ -50,13 +97,6 @@ async fn switch_off_and_verify(
     node: &NodeName,
 ) -> Result<f64, Failure> {
     let cluster = session.cluster;
-    // No instance can arrive at a drained node, so what is checked next stays true.
-    let drain = NodeSetParams {
-        drained: Some(true),
-        auto_promote: true,
-        ..NodeSetParams::new(node.clone())
-    };
-    cluster.execute(drain).await?;
     let row: NodeRow = cluster.client.get(node.as_str()).await?;
     if let Some(other) =
         row.pinst_list.iter().chain(&row.sinst_list).find(|name| **name != guest.name)

@@ -9,7 +9,7 @@ const KERNEL: &str = "--kernel /run/lab/kernel/boot/vmlinuz-*";
 /// Everything of the cluster that a qualification could change.
 const DESCRIBE: &str = "gantry instance list -o name,status,serial_no
     GANTRY_DIALECT=gantry gantry bin list
-    gantry node list -o name,offline,drained,tags; gantry image list; gantry firewall list
+    gantry node list -o name,role,tags; gantry image list; gantry firewall list
     gantry backup catalog -o instance,id; gantry backup catalog -o id web1
     mkdir -p local; find shared local -type f -not -name .gantry-cluster | sort";
 
@@ -112,19 +112,27 @@ fn a_killed_run_is_cleaned_up_automatically() {
 
 #[test]
 #[ignore = "needs the lab"]
-fn cleanup_removes_a_run_whose_machine_died_but_no_clone_of_its_guest() {
+fn cleanup_removes_a_run_whose_machine_died_but_nothing_that_resembles_it() {
     let lab = cluster(&["a"]);
     start_until(&lab, "--storage file", "passed +write");
     lab.run("kill -KILL $(pgrep -f '[c]leanup-after') $(cat qualify.pid)");
     let guest = lab.run("gantry instance list --no-headers -o name");
-    lab.run(&format!("gantry instance clone {0} {0}-kept", guest.text()));
+    let guest = guest.text();
+    lab.run(&format!(
+        r#"gantry instance clone {guest} {guest}-kept
+        cp "$REPO/hv/guest/tiny.img" .; gantry image add --name qualify-20270110-root $PWD/tiny.img
+        gantry instance add -t file -s 4M --no-start --no-nics --image $PWD/tiny.img {guest}7
+        gantry repository add --key-file key vault $PWD/vault
+        gantry backup create {guest}; gantry backup create {guest}7"#
+    ));
 
     lab.assert_fails("gantry cluster qualify --cleanup", "Not confirmed");
     lab.run("gantry cluster qualify --cleanup --force");
 
     lab.run("gantry instance list --no-headers -o name")
-        .assert_is(&format!("{}-kept", guest.text()));
-    lab.run("gantry image list").assert_lacks("qualify");
+        .assert_is(&format!("{guest}-kept\n{guest}7"));
+    lab.run("gantry backup catalog --no-headers -o instance").assert_is(&format!("{guest}7"));
+    lab.run("gantry image list --no-headers -o name").assert_is("qualify-20270110-root");
 }
 
 #[test]
@@ -155,13 +163,16 @@ power-status)
   if [ -e "$2.off" ]; then echo '{"powered": false}'; else echo '{"powered": true}'; fi ;;
 esac"#;
 
-fn cluster_with_power_control() -> Sandbox {
-    let lab = cluster(&["a", "b", "c"]);
+/// The first three nodes are master candidates.
+fn cluster_with_power_control(names: &[&str]) -> Sandbox {
+    let lab = cluster(names);
     add_bystanders(&lab);
     lab.write("power", POWER_SWITCH);
     lab.run(
-        "chmod +x power; gantry cluster modify --node-parameters oob_program=$PWD/power
-         gantry cluster modify --candidate-pool-size 3 --auto-failover yes",
+        "chmod +x power; gantry node modify --master-candidate yes b
+         gantry node modify --master-candidate yes c
+         gantry cluster modify --node-parameters oob_program=$PWD/power \
+           --candidate-pool-size 3 --auto-failover yes",
     );
     lab.wait_for(crate::voter::COUNT_VOTERS, "^3 ");
     lab.wait_for("gantry node list --no-headers -o fencing c", "^power");
@@ -173,7 +184,7 @@ const FENCE: &str = "--skip storage,networks --force --fence";
 #[test]
 #[ignore = "needs the lab"]
 fn only_an_empty_node_is_switched_off_and_it_comes_back() {
-    let lab = cluster_with_power_control();
+    let lab = cluster_with_power_control(&["a", "b", "c", "d"]);
     lab.run("gantry instance migrate -f -n b web1");
     let before = lab.run(DESCRIBE);
 
@@ -189,7 +200,7 @@ fn only_an_empty_node_is_switched_off_and_it_comes_back() {
 #[test]
 #[ignore = "needs the lab"]
 fn a_node_comes_back_if_the_run_is_killed_while_it_is_off() {
-    let lab = cluster_with_power_control();
+    let lab = cluster_with_power_control(&["a", "b", "c"]);
     let before = lab.run(DESCRIBE);
     start_until(&lab, &format!("{FENCE} c"), "passed +write");
     lab.wait_for("gantry node list --no-headers -o offline c", "Y");
