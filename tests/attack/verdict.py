@@ -19,10 +19,13 @@ STATUS = {
 }
 # Lines that must not be in a daemon's log, unless a fault explains them.
 BAD_LINE = re.compile(r" ERROR |panicked|violation in a fake backend")
+# A slow job reports the same progress more than once.
+PROGRESS_LINE = re.compile(r" - done: [0-9.]+ %")
 # Errors that a node may log if it had this kind of fault in the same round.
 EXPLAINED = {
     # The last pattern comes from openraft's heartbeat worker when Raft stops.
     "full-disk": re.compile(r"No space left on device|Previous I/O error occurred|HeartbeatWorker.* to RaftCore"),
+    "freeze": re.compile(r"its job has given up on it while the daemon did not run"),
 }
 # Instances with this prefix run in QEMU. Their operations may fail halfway, so `WriteLog` judges them instead of `Expected`.
 REAL_GUEST_PREFIX = "guest"
@@ -122,7 +125,7 @@ def check_jobs(expected, history, jobs):
             continue
         expected.apply_job(job)
         texts = [line["text"] for op in job["ops"] for line in op["log"]]
-        repeated = [text for text, n in collections.Counter(texts).items() if n > 1]
+        repeated = [text for text, n in collections.Counter(texts).items() if n > 1 and not PROGRESS_LINE.match(text)]
         if repeated:
             problems.append(f"job {job['id']} has the same lines twice in its log: {repeated}")
     for marker, job in history.submissions.items():
