@@ -107,7 +107,7 @@ fn a_guest_boots_its_own_kernel_with_pvgrub_and_pygrub() {
     install_vif_script(&lab);
     lab.run(
         "gantry instance modify web1 -H use_bootloader,bootloader_args=--args=more,\
-         bootloader_path=/usr/lib/xen-4.17/bin/pygrub,vif_script=/etc/xen/scripts/mine",
+         bootloader_path=/usr/lib/xen/bin/pygrub,vif_script=/etc/xen/scripts/mine",
     );
     lab.run("gantry instance reboot web1");
     wait_for_new_line(&lab, "boot=2 .*own-kernel.*more");
@@ -148,7 +148,7 @@ fn an_hvm_guest_boots_with_other_devices_and_obeys_its_power_button() {
     );
     lab.run(
         "gantry instance modify web1 -H cdrom_image_path=/srv/tiny.img,disk_type=ioemu,\
-         kernel_path=/usr/lib/xen-4.17/boot/hvmloader,vnc_bind_address=127.0.0.1,\
+         kernel_path=/usr/lib/xen/boot/hvmloader,vnc_bind_address=127.0.0.1,\
          device_model=/usr/libexec/xen-qemu-system-i386",
     );
     lab.run("gantry instance startup web1");
