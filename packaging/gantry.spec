@@ -45,7 +45,8 @@ if [ -d /run/systemd/system ]; then
 fi
 
 %preun
-if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
+# With a copy in /usr/local, the services run that one.
+if [ "$1" = 0 ] && [ -d /run/systemd/system ] && [ ! -e /usr/local/share/gantry/installed-files ]; then
     systemctl disable --now gantry-gateway.service gantry.service || true
 fi
 
