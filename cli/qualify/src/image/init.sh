@@ -14,9 +14,11 @@ RING_BLOCKS=32
 
 set_up() {
     export PATH=/bin
-    [ "$0" = /init ] || /bin/busybox mount -o remount,rw /
-    /bin/busybox mkdir -p /dev /proc /tmp
+    /bin/busybox mkdir -p /proc
     /bin/busybox mount -t proc proc /proc
+    # This needs /proc/mounts.
+    [ "$0" = /init ] || /bin/busybox mount -o remount,rw /
+    /bin/busybox mkdir -p /dev /tmp
     /bin/busybox --install -s /bin
     # A container may not mount anything, and then keeps its copy of the data on its disk.
     mount -t tmpfs -o size=100% tmp /tmp
