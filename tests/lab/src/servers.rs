@@ -2,6 +2,7 @@
 
 use crate::machine::Machine;
 
+/// For `osd class dir`, see `findings/ceph-osd-relative-class-dir.sh`.
 const CEPH_CONF: &str = "[global]
 fsid = 00000000-0000-4000-8000-000000000001
 mon host = 192.0.2.1
@@ -9,6 +10,7 @@ auth cluster required = none
 auth service required = none
 auth client required = none
 osd objectstore = memstore
+osd class dir = /usr/lib/x86_64-linux-gnu/rados-classes
 memstore device bytes = 1073741824
 osd pool default size = 1
 osd crush chooseleaf type = 0
