@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::config::{AdminState, Instance};
+use gantry_model::config::{AdminState, DiskTemplate, Instance};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::fencing::{Absence, AbsenceKind, FencingChange};
 use gantry_model::ids::{InstanceUuid, JobId, RunEpoch};
 use gantry_model::jobs::Origin;
-use gantry_model::opcodes::{InstanceShutdown, JobStatus, NewJob, OpRequest};
+use gantry_model::opcodes::{InstanceCreate, InstanceShutdown, JobStatus, NewJob, OpRequest};
 use gantry_model::rpc::report::GuestState;
 use gantry_model::transitions::{GuestEnd, GuestObservation};
 use gantry_model::units::{Millis, Timestamp};
 
 use crate::automation::watcher::{ATTEMPTS_MAX, Watcher, WatcherEffect};
 use crate::state::Command;
-use crate::state::tests::sample::{Log, instance, instance_id, instance_name, node_id};
+use crate::state::tests::sample::{Log, began, instance, instance_id, instance_name, node_id};
 
 const SECOND: u64 = 1_000_000;
 
@@ -97,6 +97,19 @@ fn instance_with_an_unfinished_job_is_not_restarted() {
         discard_memory: false,
     };
     log.submit(NewJob { ops: vec![OpRequest::from(stop)] });
+    assert_eq!(poll_after_grace_period(&mut Watcher::default(), &mut log), []);
+}
+
+#[test]
+fn instance_is_not_restarted_while_it_is_being_created() {
+    let mut log = cluster();
+    let create = InstanceCreate::new(instance_name(1), DiskTemplate::Diskless);
+    let job = log.submit(NewJob { ops: vec![OpRequest::from(create)] });
+    let while_queued = poll_after_grace_period(&mut Watcher::default(), &mut log);
+    assert_eq!(while_queued.len(), 1, "anybody can submit a creation with a name that is taken");
+
+    log.apply_facts(job, vec![began(0)]);
+
     assert_eq!(poll_after_grace_period(&mut Watcher::default(), &mut log), []);
 }
 
