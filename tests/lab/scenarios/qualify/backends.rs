@@ -4,9 +4,10 @@ use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
 use super::assert_qualifies;
 
-/// Two machines with a repository on NFS.
+/// Two machines with a repository on NFS. Without KVM, a Linux guest in an emulated machine would
+/// need many minutes for each boot.
 fn cluster(prepare: impl Fn(&Machine), options: &str) -> [Machine; 2] {
-    let machines = boot(Hardware::Plain);
+    let machines = boot(Hardware::Kvm);
     machines[0].start_nfs();
     for machine in &machines {
         machine.mount_nfs("/srv/backups", "vers=4.2");
@@ -22,7 +23,9 @@ fn qualify_storage(machines: &[Machine], storage: &str, checks: &[&str]) {
     let checks: Vec<String> =
         checks.iter().map(|check| format!("{check} +kvm, {storage},?")).collect();
     let checks: Vec<&str> = checks.iter().map(String::as_str).collect();
-    assert_qualifies(&machines[0], "--skip networks", &checks);
+    // Beside a second guest, a machine with one emulated processor misses its deadlines.
+    let options = "--skip networks --parallel 1 -H kvm:kvm_flag=enabled";
+    assert_qualifies(&machines[0], options, &checks);
     for machine in machines {
         machine.run("lvs --noheadings -o lv_name xenvg").assert_lacks("disk0");
     }
@@ -85,25 +88,16 @@ fn lxc() {
     let load_modules = |machine: &Machine| drop(machine.run("modprobe -a loop veth"));
     let machines = cluster(load_modules, "--enabled-hypervisors lxc --enabled-disk-templates drbd");
 
-    assert_qualifies(&machines[0], "", &["write", "failover", "snapshot", "backup", "network"]);
+    let checks = ["write", "failover", "snapshot", "backup", "network"];
+    assert_qualifies(&machines[0], "--parallel 1", &checks);
 }
 
-fn qualify_xen(hardware: Hardware, hypervisor: &str) {
-    let [lab] = crate::xen::cluster(hardware);
-    // This initrd mounts the guest's disk, as that of a distribution does.
-    let initrd = if hypervisor == "xen-pvm" { ":initrd_path=/srv/initrd-root" } else { "" };
-    let options = format!("-H {hypervisor}{initrd} --storage plain --skip snapshots");
-    assert_qualifies(&lab, &options, &["write", "kill", "network"]);
-}
-
+/// There is no such scenario for `xen-hvm`: its BIOS would need half an hour to read the kernel.
 #[test]
 #[ignore = "needs the lab"]
 fn xen_pvm() {
-    qualify_xen(Hardware::Xen, "xen-pvm");
-}
-
-#[test]
-#[ignore = "needs the lab"]
-fn xen_hvm() {
-    qualify_xen(Hardware::XenForHvm, "xen-hvm");
+    let [lab] = crate::xen::cluster(Hardware::Xen);
+    // This initrd mounts the guest's disk, as that of a distribution does.
+    let options = "-H xen-pvm:initrd_path=/srv/initrd-root --storage plain --skip snapshots";
+    assert_qualifies(&lab, options, &["write", "kill", "network"]);
 }
