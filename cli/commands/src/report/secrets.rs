@@ -65,36 +65,35 @@ impl Secrets {
 
     /// Hides these values and all URLs in every string of a document.
     pub(super) fn hide_in(&self, value: &mut Value) {
-        match value {
-            Value::String(text) => {
-                *text = hide_urls(text);
-                // A text sorts after its own beginning, which must not be replaced first.
-                for secret in self.texts.iter().rev() {
-                    if text.contains(secret) {
-                        *text = text.replace(secret, HIDDEN);
-                    }
+        edit_strings(value, &|text| {
+            *text = hide_urls(text);
+            // A text sorts after its own beginning, which must not be replaced first.
+            for secret in self.texts.iter().rev() {
+                if text.contains(secret) {
+                    *text = text.replace(secret, HIDDEN);
                 }
             }
-            Value::Array(items) => items.iter_mut().for_each(|item| self.hide_in(item)),
-            Value::Object(fields) => fields.values_mut().for_each(|field| self.hide_in(field)),
-            Value::Null | Value::Bool(_) | Value::Number(_) => {}
-        }
+        });
+    }
+}
+
+fn edit_strings(value: &mut Value, edit: &impl Fn(&mut String)) {
+    match value {
+        Value::String(text) => edit(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| edit_strings(item, edit)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| edit_strings(field, edit)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
 /// Cuts each string of a document where it begins to quote the arguments or the output of another
 /// program. Those can contain values that the configuration no longer has, or never had.
 pub(super) fn hide_output(value: &mut Value) {
-    match value {
-        Value::String(text) => {
-            if let Some(start) = find_output(text) {
-                *text = format!("{} {HIDDEN}", text[..start].trim_end());
-            }
+    edit_strings(value, &|text| {
+        if let Some(start) = find_output(text) {
+            *text = format!("{} {HIDDEN}", text[..start].trim_end());
         }
-        Value::Array(items) => items.iter_mut().for_each(hide_output),
-        Value::Object(fields) => fields.values_mut().for_each(hide_output),
-        Value::Null | Value::Bool(_) | Value::Number(_) => {}
-    }
+    });
 }
 
 fn find_output(text: &str) -> Option<usize> {

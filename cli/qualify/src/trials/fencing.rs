@@ -60,7 +60,7 @@ async fn list_candidates(cluster: &Cluster) -> Result<BTreeSet<NodeName>, Failur
     Ok(nodes.filter(|node| node.master_candidate).map(|node| node.name).collect())
 }
 
-/// Returns the nodes that have become master candidates in place of the drained one.
+/// Returns the nodes that the drain has promoted to master candidate.
 async fn drain(cluster: &Cluster, node: &NodeName) -> Result<Vec<NodeName>, Failure> {
     let before = list_candidates(cluster).await?;
     let op = NodeSetParams {
