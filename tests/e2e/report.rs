@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::fixture::Cluster;
 use crate::repository::add_repository;
+use crate::tools::write_script;
 
 #[test]
 fn a_report_has_versions_and_failed_jobs_but_no_secret_and_no_name() {
@@ -31,6 +32,18 @@ fn a_report_has_versions_and_failed_jobs_but_no_secret_and_no_name() {
     let report: Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(report["nodes"][1]["system"]["versions"]["gantry"], env!("CARGO_PKG_VERSION"));
     assert_eq!(report["jobs"][0]["ops"][0]["summary"], "INSTANCE_GROW_DISK(instance1.example.com)");
+}
+
+#[test]
+fn the_output_of_a_script_is_only_in_a_report_that_asks_for_it() {
+    let cluster = Cluster::with_one_node();
+    let hook = cluster.node(1).state_dir.join("hooks/instance-add-pre.d/10-refuse");
+    write_script(&hook, "echo printed-by-the-hook; exit 1");
+    let add = "instance add -t diskless -H fake -o noop --no-nics web1.t";
+    cluster.gantry(&Vec::from_iter(add.split(' '))).failure(1);
+
+    assert!(!cluster.run_line("report").contains("printed-by-the-hook"));
+    assert!(cluster.run_line("report --keep-output").contains("printed-by-the-hook"));
 }
 
 #[test]
