@@ -137,6 +137,36 @@ fn cleanup_removes_a_run_whose_machine_died_but_nothing_that_resembles_it() {
 
 #[test]
 #[ignore = "needs the lab"]
+fn test_guests_are_neither_exported_nor_held_to_the_policy() {
+    let lab = cluster(&["a"]);
+    add_bystanders(&lab);
+    lab.run(
+        "gantry cluster modify --ipolicy-std-specs cpu-count=8 --ipolicy-bounds-specs \
+         min:cpu-count=8,disk-count=0,disk-size=0,memory-size=4,nic-count=0,spindle-use=0/\
+         max:cpu-count=8,disk-count=16,disk-size=1T,memory-size=32G,nic-count=8,spindle-use=12",
+    );
+    start_until(&lab, "--storage file", "passed +write");
+    lab.run("kill -STOP $(cat qualify.pid)");
+    lab.run("gantry instance list").assert_matches("qualify-");
+
+    for command in ["GANTRY_DIALECT=gantry gantry export", "gantry cluster verify"] {
+        let output = lab.run(command);
+        output.assert_matches("web1");
+        output.assert_lacks("qualify-");
+    }
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_plan_warns_if_the_guests_cannot_be_built() {
+    let lab = cluster(&["a"]);
+    let plan = lab.run(&format!("{QUALIFY} --plan --kernel /absent"));
+    plan.assert_matches("^Warning: cannot build the test guest");
+    plan.assert_matches("^write .* planned");
+}
+
+#[test]
+#[ignore = "needs the lab"]
 fn guests_migrate_between_two_types_of_processors() {
     let lab = cluster(&["a", "b"]);
     lab.kill_daemon("b");
