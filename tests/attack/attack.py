@@ -27,7 +27,7 @@ the tool fails unless --faults leaves out those that need them.
 
 With --guests, that many guests run in QEMU, write all the time, and are migrated, killed, snapshotted and backed up. They must
 lose no write. The first two daemons are then never killed. After 40 rounds or more, their memory, descriptors and state
-directories must no longer grow.
+directories must no longer grow. The history, which keeps the jobs of 30 days, is shown but not counted.
 
 It deliberately does not test lost majorities, corrupted files or power failures: the tests in
 tests/e2e and the simulation do that. It cancels jobs whose numbers no client was told. The cluster

@@ -1,5 +1,6 @@
 """Real guests that write and verify blocks, and the clients that keep moving, killing and capturing them."""
 
+import contextlib
 import os
 import shutil
 import time
@@ -90,11 +91,24 @@ def start_operators(cluster, history, seed, stop, logs):
 
 
 def measure_levels(node):
-    """Returns what a daemon uses now, by the names that `verdict.LEVEL_SLACK` has."""
+    """Returns what a daemon uses now: the figures of `verdict.LEVEL_SLACK`, and the size of its history."""
     with open(f"/proc/{node.daemon.pid}/status", encoding="ascii") as status:
         memory_kib = next(int(line.split()[1]) for line in status if line.startswith("RssAnon"))
+    # The history keeps every job for 30 days, so it must grow in a shorter run.
+    history_bytes = measure_directory(os.path.join(node.state_dir, "log", "history"))
     return {
         "MiB of memory": memory_kib // 1024,
         "descriptors": len(os.listdir(f"/proc/{node.daemon.pid}/fd")),
-        "MiB of state": shutil.disk_usage(node.state_dir).used >> 20,
+        "MiB of state": (shutil.disk_usage(node.state_dir).used - history_bytes) >> 20,
+        "MiB of history": history_bytes >> 20,
     }
+
+
+def measure_directory(path):
+    """Returns the bytes that the files in a directory occupy."""
+    n_bytes = 0
+    for entry in os.scandir(path):
+        # The daemon may rename a file meanwhile.
+        with contextlib.suppress(FileNotFoundError):
+            n_bytes += entry.stat().st_blocks * 512
+    return n_bytes
