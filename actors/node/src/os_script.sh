@@ -21,7 +21,10 @@ before=$(loops)
   setpriv --no-new-privs --bounding-set \
   -sys_module,-sys_boot,-sys_time,-sys_rawio,-sys_ptrace,-net_admin,-mac_admin,-mac_override,-audit_control \
   "$@"
-trap 'kill -9 -$! 2>/dev/null || exit 143' TERM
+# The signal may come before the script has its process group, or after it has ended: the kernel
+# repeats it for each thread of a dying daemon that inherits this shell. The trap must not use `||`,
+# because in dash a nested trap changes the exit status.
+trap 'case $! in "") exit 143 ;; *) kill -9 $! -$! 2>/dev/null ;; esac' TERM
 to=$EXPORT_PIPE from=$IMPORT_PIPE
 unset EXPORT_PIPE IMPORT_PIPE
 if [ -n "$to" ]; then

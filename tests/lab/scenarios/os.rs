@@ -63,3 +63,25 @@ fn debian_is_installed_renamed_exported_and_imported() {
     lab.remove_guest();
     assert_scripts_left_nothing(&lab);
 }
+
+/// A daemon that dies may signal the script's wrapper once for each of its threads.
+#[test]
+#[ignore = "needs the lab"]
+fn repeated_signals_do_not_prevent_the_cleanup() {
+    let lab = Sandbox::create();
+    lab.write("create", "#!/bin/sh\nlosetup --find $DISK_0_PATH; echo >ready; sleep infinity");
+    // The real kpartx would be retried for seconds on a host without device-mapper.
+    lab.run(
+        "chmod +x create; mkfifo ready; truncate -s 1M signaled.disk; ln -s /bin/true bin/kpartx",
+    );
+    for _ in 0..40 {
+        lab.run(
+            r#"export DISK_COUNT=1 DISK_0_PATH=$PWD/signaled.disk
+            sh "$REPO/actors/node/src/os_script.sh" log ./create &
+            read -r <ready
+            for _ in {1..2000}; do kill $! 2>/dev/null || break; done
+            wait"#,
+        );
+        lab.run("losetup --associated signaled.disk").assert_is("");
+    }
+}
