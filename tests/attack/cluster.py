@@ -19,7 +19,8 @@ COMMAND_SECONDS = 240
 # Each attempt to join waits up to two minutes for other jobs to end.
 JOIN_SECONDS = 300
 POLL_SECONDS = 0.1
-ENVIRONMENT = {"GANTRY_DIALECT": "ganeti", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
+# The systemd unit sets MALLOC_ARENA_MAX too.
+ENVIRONMENT = {"GANTRY_DIALECT": "ganeti", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C", "MALLOC_ARENA_MAX": "1"}
 BOUNDS = (
     "min:cpu-count=1,disk-count=0,disk-size=0,memory-size=4,nic-count=0,spindle-use=0/"
     "max:cpu-count=8,disk-count=16,disk-size=1T,memory-size=32G,nic-count=8,spindle-use=12"
