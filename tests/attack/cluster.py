@@ -184,7 +184,8 @@ class Cluster:
         with self.lock:
             if self.is_closed:
                 raise RoundError("the cluster is closed")
-            process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, env=env, start_new_session=True, **options)
+            # With a session of its own, its niceness would have no effect; see autogroups in sched(7).
+            process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, env=env, process_group=0, **options)
             self.running.add(process)
             return process
 

@@ -205,7 +205,8 @@ class Faults:
                 # The daemon may refuse connections, as long as it answers afterwards.
                 pass
             connections.append(connection)
-        args = [self.cluster.program, "instance", "list", "--state-dir", node.state_dir]
+        # Otherwise these processes keep the other daemons off a small machine's CPUs for seconds.
+        args = ["nice", self.cluster.program, "instance", "list", "--state-dir", node.state_dir]
         queries = [
             self.cluster.spawn(args, ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             for _ in range(N_QUERIES)
