@@ -19,9 +19,11 @@ fn cluster(prepare: impl Fn(&Machine), options: &str) -> [Machine; 2] {
     machines
 }
 
-fn qualify_storage(machines: &[Machine], storage: &str, checks: &[&str]) {
-    let checks: Vec<String> =
-        checks.iter().map(|check| format!("{check} +kvm, {storage},?")).collect();
+fn qualify_storage(machines: &[Machine], storages: &[&str], checks: &[&str]) {
+    let checks: Vec<String> = storages
+        .iter()
+        .flat_map(|storage| checks.iter().map(move |check| format!("{check} +kvm, {storage},?")))
+        .collect();
     let checks: Vec<&str> = checks.iter().map(String::as_str).collect();
     // Beside a second guest, a machine with one emulated processor misses its deadlines.
     let options = "--skip networks --parallel 1 -H kvm:kvm_flag=enabled";
@@ -37,7 +39,7 @@ fn drbd() {
     let machines = cluster(|_| {}, "--enabled-disk-templates drbd");
     qualify_storage(
         &machines,
-        "drbd",
+        &["drbd"],
         &["write", "grow", "migrate", "failover", "snapshot", "backup"],
     );
 }
@@ -48,7 +50,7 @@ fn lvm() {
     let create_pool = |machine: &Machine| drop(machine.run("lvcreate -q -T -L 1G xenvg/thin"));
     let machines = cluster(create_pool, "--enabled-disk-templates plain,thin");
     let checks = ["write", "grow", "migrate", "kill", "snapshot", "backup"];
-    qualify_storage(&machines, "(plain|thin)", &checks);
+    qualify_storage(&machines, &["plain", "thin"], &checks);
 }
 
 #[test]
@@ -63,7 +65,7 @@ fn rbd() {
     let machines = cluster(prepare, "--enabled-disk-templates rbd");
     qualify_storage(
         &machines,
-        "rbd",
+        &["rbd"],
         &["write", "grow", "migrate", "failover", "snapshot", "backup"],
     );
     machines[0].run("rbd ls").assert_is("");
@@ -79,7 +81,7 @@ fn gluster() {
         }
     };
     let machines = cluster(prepare, "--enabled-disk-templates gluster -D gluster:host=lab1");
-    qualify_storage(&machines, "gluster", &["write", "grow", "migrate", "failover", "backup"]);
+    qualify_storage(&machines, &["gluster"], &["write", "grow", "migrate", "failover", "backup"]);
 }
 
 #[test]
